@@ -61,8 +61,9 @@ impl CleanupProgress {
             let is_over = attempt == Some(CleanupAttempt::Done)
                 || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
             let Some(agent_id) = agent_id.filter(|_| !is_over) else {
-                // Until now, a late order of the transfer could still mount a copy there.
-                if cleanup.order.volumes.iter().any(|volume| volume.stamp.is_some()) {
+                // Only a survey that begins from now on shows whether a late order has mounted a copy there.
+                for volume in cleanup.order.volumes.iter().filter(|volume| view.is_left_over(volume)) {
+                    surveys.note_change(&volume.name, agenda.round);
                     surveys.request(&cleanup.order.agent_id);
                 }
                 draft.remove_cleanup(&name);

@@ -95,7 +95,8 @@ impl View {
             transfer
                 .warnings
                 .push(format!("{} has left the cluster, so its disk keeps the files", transfer.to.name));
-        } else if copy.state.is_undecided() {
+        }
+        if copy.state.is_undecided() {
             transfer.warnings.push(format!("{copy} may have writes that no other copy has"));
         }
         Ok(Transfer { phase: Phase::Finishing, ..transfer })
@@ -119,8 +120,7 @@ impl View {
         let (first, machine) = self.with_source(group.volumes[0].clone(), &chosen);
         if chosen.state == CopyState::Current {
             let group = self.narrowed(group, |volume| !only || volume.name == name);
-            let warnings =
-                group.volumes.iter().filter_map(|volume| self.snapshot_wait(&volume.name)).collect();
+            let warnings = self.snapshot_waits(&group);
             let transfer = self.new_transfer(Purpose::UseCopy, group, machine.clone(), machine, now);
             return Ok(Transfer { phase: Phase::Done, ended: Some(transfer.started), warnings, ..transfer });
         }

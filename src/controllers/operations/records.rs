@@ -99,6 +99,12 @@ impl Records {
         self.volumes.get(name).map_or(&[], |record| &record.copies)
     }
 
+    /// Whether a late order of a transfer that has ended can still mount a copy. Its clean-up puts an end to that.
+    pub(super) fn may_still_arrive(&self, name: &str, copy: &KnownCopy) -> bool {
+        let mut volumes = self.cleanups.values().flat_map(|cleanup| &cleanup.order.volumes);
+        copy.stamp.is_some() && volumes.any(|volume| volume.name == name && volume.stamp == copy.stamp)
+    }
+
     /// The migration that goes on.
     pub fn open_migration(&self) -> Option<&Migration> {
         self.migration.as_ref().filter(|migration| migration.state.is_open())

@@ -318,7 +318,10 @@ impl View {
         }
         report.found.iter().for_each(|found| self.merge_copy(record, found, report, &before));
         record.copies.retain(|copy| {
-            !is_kept(copy) || is_reported(copy) || report.is_unmanaged && copy.stamp.is_some()
+            !is_kept(copy)
+                || is_reported(copy)
+                || report.is_unmanaged && copy.stamp.is_some()
+                || self.records().may_still_arrive(name, copy)
         });
         record.awaited.retain(|awaited| awaited.host != machine.host);
         let current = record

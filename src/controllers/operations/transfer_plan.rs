@@ -170,6 +170,11 @@ impl View {
         Ok(transfer)
     }
 
+    /// The warnings about the machines that a restored cluster awaits for the volumes of a group.
+    pub(super) fn snapshot_waits(&self, group: &VolumeGroup) -> Vec<String> {
+        group.volumes.iter().filter_map(|volume| self.snapshot_wait(&volume.name)).collect()
+    }
+
     /// The transfer that gives the services of a group other data, with the warnings about that.
     pub(super) fn new_replacement(
         &self,
@@ -186,7 +191,7 @@ impl View {
                 from.name
             ));
         }
-        warnings.extend(group.volumes.iter().filter_map(|volume| self.snapshot_wait(&volume.name)));
+        warnings.extend(self.snapshot_waits(&group));
         for id in &group.services {
             let left = self.other_volumes(id, &group.volumes).find(|(_, machine)| machine.host != to.host);
             warnings.extend(left.map(|(name, machine)| {

@@ -152,7 +152,8 @@ impl View {
     }
 
     /// Records the copies that a move or a restore may have mounted on another machine, in any attempt, without a switch to them.
-    /// Unknown ones would pass for data of an earlier cluster once the volume is removed. A survey drops those that do not exist.
+    /// Unknown ones would pass for data of an earlier cluster once the volume is removed. After the clean-up, a survey drops
+    /// those that do not exist. `transfer` still has the phase in which it has ended.
     fn note_leftover_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft, now: Timestamp) {
         let sends = matches!(transfer.purpose, Purpose::Move | Purpose::Restore { .. });
         if !sends || transfer.phase == Phase::Starting || transfer.from.host == transfer.to.host {
@@ -168,6 +169,12 @@ impl View {
                 ..KnownCopy::default()
             });
         }
+    }
+
+    /// Whether a transfer had a stamp for a new copy of this volume, and that copy is not the current one.
+    pub(super) fn is_left_over(&self, volume: &Volume) -> bool {
+        volume.stamp.is_some()
+            && self.current_copy(&volume.name).is_none_or(|copy| copy.stamp != volume.stamp)
     }
 
     /// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.

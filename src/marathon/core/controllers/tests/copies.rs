@@ -415,6 +415,23 @@ fn a_removed_copy_that_returns_with_its_machine_is_an_old_one() {
 }
 
 #[test]
+fn the_removal_of_a_diverged_copy_names_its_writes_although_its_node_has_left() {
+    let mut disks = Disks::with_database();
+    let id = disks.copies["a"][0].metadata.stamp.id.clone();
+    disks.transfer(backup("data"));
+    disks.set_reachable("a", false);
+    disks.run(3);
+    disks.transfer(restore("data", false));
+    disks.nodes.remove("a");
+    disks.run(3);
+
+    let removal = disks.transfer(TransferRequest::RemoveCopy { volume: "data".to_owned(), node: id });
+    let warnings = removal["warnings"].to_string();
+    assert!(warnings.contains("its disk keeps the files"), "{warnings}");
+    assert!(warnings.contains("may have writes that no other copy has"), "{warnings}");
+}
+
+#[test]
 fn a_launch_sets_a_removed_copy_aside_before_its_machine_has_reported_it() {
     let mut disks = Disks::with_database();
     let id = disks.copies["a"][0].metadata.stamp.id.clone();
@@ -556,9 +573,7 @@ fn a_new_cluster_starts_a_service_where_an_earlier_one_has_left_its_data() {
     disks.copies = [("b", 3), ("c", 1)]
         .map(|(host, generation)| (host.to_owned(), vec![stamped("data", host, generation)]))
         .into();
-    ["b", "c"]
-        .into_iter()
-        .for_each(|host| [false, true].into_iter().for_each(|is_up| disks.set_reachable(host, is_up)));
+    disks.reconnect(&["b", "c"]);
     disks.run(1);
     disks.nodes.script.put(&[database(&json!({}))]);
     disks.nodes.script.subscribe();
@@ -626,13 +641,26 @@ fn a_copy_that_arrives_after_its_move_was_cancelled_is_found_and_set_aside() {
     let copy = stall_in_last_step(&mut disks);
     disks.nodes.ask(&OperationRequest::Cancel(1)).expect("it is not too late");
     disks.run(3);
-    assert_eq!(disks.states(), "a current");
 
     disks.copies.insert("b".to_owned(), vec![copy]);
     disks.fault = |_| None;
     disks.run(25);
     assert_eq!(disks.states(), "a current, b replaced");
     assert!(disks.copies["b"][0].is_set_aside);
+}
+
+#[test]
+fn the_copy_of_a_cancelled_move_is_forgotten_only_when_it_can_no_longer_arrive() {
+    let mut disks = Disks::with_database();
+    stall_in_last_step(&mut disks);
+    disks.nodes.ask(&OperationRequest::Cancel(1)).expect("it is not too late");
+    // `b` reports that it has no copy, but does not answer the clean-up.
+    disks.run(10);
+    assert_eq!(disks.states(), "a current, b replaced");
+
+    disks.fault = |_| None;
+    disks.run(25);
+    assert_eq!(disks.states(), "a current");
 }
 
 #[test]
