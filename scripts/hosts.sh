@@ -2,6 +2,8 @@
 # Hosts for a script that sources this file: each has a network namespace, a host name and a Docker engine of its own. They
 # reach each other and the namespace `client`, and nothing else. Needs root, and the variables `work` and `program`.
 : "${work:?}" "${program:?}"
+# A script may change its directory before it cleans up.
+KEEP_LOGS=${KEEP_LOGS:+$(realpath -m "$KEEP_LOGS")}
 prefix=mesita-$$
 declare -A address
 namespaces=()

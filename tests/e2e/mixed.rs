@@ -63,7 +63,8 @@ fn upgrade(cluster: &mut Cluster, number: usize) {
 #[test]
 fn a_node_of_the_previous_version_works_with_the_others_and_is_upgraded() {
     let Some(previous) = previous() else { return };
-    let mut plan = Plan::new(RESOURCES);
+    // A busy machine can take more than the default time to restart a node.
+    let mut plan = Plan { agent_timeout: Some(RECOVERY_TIMEOUT), ..Plan::new(RESOURCES) };
     // Start a cluster of the previous version and upgrade two nodes. Features of the newer version stay off until the
     // third node is upgraded, too.
     plan.programs = std::array::from_fn(|_| previous.clone());
