@@ -19,7 +19,7 @@ use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
 use mesita_compose::reader::{self, Loaded, OneOffChanges, Project, Request};
-use mesita_docker::engine::is_absent;
+use mesita_docker::engine::{ReadContainers as _, is_absent};
 
 use super::release::service_name;
 use crate::containers::{ContainerChange, ProjectContainers, engine_error};
@@ -79,7 +79,7 @@ impl OneOffTask {
     /// # Errors
     /// The engine does not answer.
     pub async fn container_id(&self, engine: &ProjectContainers) -> Result<Option<String>> {
-        match engine.client.inspect_container(self.name(), None).await {
+        match engine.client.read_container(self.name()).await {
             // The engine also takes the name for the beginning of an id.
             Ok(found) => Ok(found.id.filter(|_| found.name == Some(format!("/{}", self.name())))),
             Err(error) if is_absent(&error) => Ok(None),

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::Docker;
-use mesita_docker::engine::{explain, is_absent};
+use mesita_docker::engine::{ReadContainers as _, explain, is_absent};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -110,7 +110,7 @@ pub(super) async fn present_address(
     container: &str,
     port: &str,
 ) -> io::Result<Option<SocketAddr>> {
-    let found = match client.inspect_container(container, None).await {
+    let found = match client.read_container(container).await {
         Err(error) if is_absent(&error) => return Ok(None),
         found => found.map_err(|error| io::Error::other(explain(&error)))?,
     };

@@ -17,7 +17,7 @@ use futures_util::future::try_join_all;
 use mesita_agent::containerizer::RunningTask as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
-use mesita_docker::engine::is_absent;
+use mesita_docker::engine::{ReadContainers as _, is_absent};
 use mesita_project::containers::copy::read_archive;
 use mesita_project::containers::{ContainerChange, ProjectContainers, engine_error};
 use serde::{Deserialize, Serialize};
@@ -142,7 +142,7 @@ async fn create_helper(
 pub(super) async fn remove_helpers(engine: &ProjectContainers) -> Result<(), ProjectError> {
     let filters = HashMap::from([("label", vec![format!("{HELPER_LABEL}={}", engine.project)])]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    for helper in engine.client.list_containers(Some(options)).await.map_err(engine_error)? {
+    for helper in engine.client.read_containers(Some(options)).await.map_err(engine_error)? {
         engine.change(&helper.id.unwrap_or_default(), ContainerChange::Remove { with_volumes: true }).await?;
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::networks_of;
+use crate::engine::{is_podman, networks_of};
 use crate::support::{own_run_id, wait_for};
 
 const SERVER: &str = "echo hello > /www/index.html; exec httpd -f -p 80 -h /www";
@@ -119,6 +119,10 @@ fn limits_labels_and_paths_reach_the_engine_as_the_file_has_them() {
         free["HostConfig"]
     );
     assert_eq!(many["HostConfig"]["PidsLimit"], 10_000);
+    if is_podman() {
+        // It reports neither the label of a mount nor link-local addresses.
+        return;
+    }
     assert!(
         free["HostConfig"]["Binds"].to_string().contains(":/own:rw,Z"),
         "{}",

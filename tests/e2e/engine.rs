@@ -16,6 +16,11 @@ const PROGRAMS: [&str; 14] = [
     "wget",
 ];
 
+/// Whether `DOCKER_HOST` leads to Podman, as it may in the check `engines`.
+pub(crate) fn is_podman() -> bool {
+    String::from_utf8_lossy(&request("GET", "/version", b"").1).contains("Podman")
+}
+
 /// An image that is removed when this value is dropped.
 pub(crate) struct Image {
     pub(crate) name: String,

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{containers_of, engine};
+use crate::engine::{containers_of, engine, is_podman};
 use crate::support::{Dev, own_run_id, wait_for};
 
 /// The app of the service `db`, which writes to a volume of the project.
@@ -89,7 +89,7 @@ fn docker_compose_cannot_create_its_container_while_the_service_runs() {
     let said = String::from_utf8_lossy(&started.stderr);
     assert!(started.status.success() && said.contains(&format!("stopped container {}", names[1])), "{said}");
     folder.says(&["restart", "db"]);
-    assert_eq!(create_as_compose(project, &names[0]), 409);
+    assert_eq!(create_as_compose(project, &names[0]), if is_podman() { 500 } else { 409 });
     let twin = folder.run(&["run", "db"]);
     let said = String::from_utf8_lossy(&twin.stderr);
     assert!(!twin.status.success() && said.contains("runs the same command"), "{said}");

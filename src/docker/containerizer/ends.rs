@@ -11,7 +11,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 
 use super::containers::{RETRY_DELAYS, Shared};
 use super::engine_absence::ProcessWatch;
-use crate::engine::{explain, if_applicable, is_absent};
+use crate::engine::{ReadContainers as _, explain, if_applicable, is_absent};
 
 impl Shared {
     /// Waits until a container has ended, also if the engine restarts meanwhile.
@@ -58,7 +58,7 @@ impl Shared {
         was_absent: bool,
     ) -> Result<Option<(Exit, bool)>, Error> {
         wait_once(client, name).await?;
-        let found = client.inspect_container(name, None).await?;
+        let found = client.read_container(name).await?;
         if was_absent { self.end_after_absence(client, &found).await } else { Ok(end_of(&found)) }
     }
 
@@ -77,7 +77,7 @@ impl Shared {
                 self.remove(name).await?;
                 let client = self.engine.client().await?;
                 // An earlier removal may still be in progress.
-                match client.inspect_container(name, None).await {
+                match client.read_container(name).await {
                     Err(error) if is_absent(&error) => Ok(()),
                     Ok(_) => Err("it is still there".to_owned()),
                     Err(error) => Err(explain(&error)),

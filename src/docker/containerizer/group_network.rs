@@ -25,7 +25,7 @@ use super::container_plan::{ContainerPlan, name_of};
 use super::containers::{Shared, TaskContext, is_running};
 use super::networks::NetworkUse;
 use super::{holder_image, labels, start};
-use crate::engine::{explain, if_present};
+use crate::engine::{ReadContainers as _, explain, if_present};
 
 /// End of the name of a holder, after the name that the container of its group's parent has, or would have.
 const HOLDER_SUFFIX: &str = ".network";
@@ -124,7 +124,7 @@ impl TaskContext<'_> {
         let Some(parent) = spec.parent.clone() else { return Ok(None) };
         if shared.state().running.contains_key(&parent) {
             let name = name_of(parent.as_str());
-            let owner = client.inspect_container(&name, None).await.map_err(|error| explain(&error))?;
+            let owner = client.read_container(&name).await.map_err(|error| explain(&error))?;
             return GroupMember::of_owner(plan, owner, &name).map(Some);
         }
         if plan.endpoints.is_empty() && plan.host.network_mode.as_deref() == Some("host") {
@@ -146,7 +146,7 @@ impl TaskContext<'_> {
     pub(super) async fn rejoin_group(self, found: &ContainerInspectResponse) -> Option<GroupMember> {
         let Self { shared, client, spec } = self;
         let owner = found.host_config.as_ref()?.network_mode.as_deref()?.strip_prefix("container:")?;
-        let looking = async { client.inspect_container(owner, None).await.map_err(|error| explain(&error)) };
+        let looking = async { client.read_container(owner).await.map_err(|error| explain(&error)) };
         let joined = match &spec.parent {
             Some(parent) => {
                 shared.enter_group(parent, looking).await.map(|(member, owner)| (Some(member), owner))
@@ -235,7 +235,7 @@ impl Shared {
         name: &str,
         plan: ContainerPlan,
     ) -> Result<ContainerInspectResponse, String> {
-        match if_present(client.inspect_container(name, None).await)? {
+        match if_present(client.read_container(name).await)? {
             Some(found) if is_running(&found) => return Ok(found),
             // A user or the engine has stopped the holder.
             Some(_) => self.end(name).await,

@@ -17,7 +17,7 @@ use mesita_os::beneath;
 use super::container_plan::{self, ContainerPlan};
 use super::containers::TaskContext;
 use super::labels;
-use crate::engine::{Engine, RegistryLogins, explain, find_image_for, pull_for};
+use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_image_for, pull_for};
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
 const PULL_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -146,7 +146,7 @@ async fn find_rebuilt(images: &BTreeMap<String, String>) -> Result<BTreeSet<Stri
     let client = engine.client().await?;
     let filters = HashMap::from([("label".to_owned(), vec![labels::TASK.to_owned()])]);
     let options = ListContainersOptionsBuilder::new().filters(&filters).build();
-    let containers = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
+    let containers = client.read_containers(Some(options)).await.map_err(|error| explain(&error))?;
     let mut found = BTreeSet::new();
     for container in containers {
         let own = container.labels.unwrap_or_default();

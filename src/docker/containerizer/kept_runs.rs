@@ -20,7 +20,7 @@ use super::container_plan::name_of;
 use super::containers::{RETRY_DELAYS, Shared, is_running};
 use super::ends::wait_once;
 use super::replacement::is_set_aside;
-use crate::engine::{explain, if_present, is_absent};
+use crate::engine::{ReadContainers as _, explain, if_present, is_absent};
 
 /// One task in a container that outlives it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -161,7 +161,7 @@ impl Shared {
             let halting = async {
                 let client = self.engine.client().await?;
                 let killing = async {
-                    if is_running(&client.inspect_container(engine_id, None).await?) {
+                    if is_running(&client.read_container(engine_id).await?) {
                         let options = KillContainerOptionsBuilder::new().signal("SIGKILL").build();
                         client.kill_container(engine_id, Some(options)).await?;
                         wait_once(client, engine_id).await?;
@@ -190,7 +190,7 @@ impl Shared {
         if run.removes_container {
             return Ok(Some(run.engine_id));
         }
-        let found = if_present(self.engine.client().await?.inspect_container(&run.engine_id, None).await)?;
+        let found = if_present(self.engine.client().await?.read_container(&run.engine_id).await)?;
         let name = found.and_then(|found| found.name);
         // Its successor uses its unnamed volumes, so the engine keeps them.
         Ok(name.filter(|name| is_set_aside(name, &run.engine_id)).map(|_| run.engine_id))

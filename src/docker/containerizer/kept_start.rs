@@ -27,7 +27,7 @@ use super::start::{self, StartedContainer, refused};
 use super::start_permit::StartPermit;
 use super::volumes::user_access;
 use super::{kept_plan, labels, local_ports, logs};
-use crate::engine::{explain, is_absent};
+use crate::engine::{ReadContainers as _, explain, is_absent};
 
 /// The start of one task.
 pub(super) struct KeptStart<'a> {
@@ -117,7 +117,7 @@ impl KeptStart<'_> {
         permit: &mut StartPermit<'_>,
     ) -> Result<(ContainerInspectResponse, bool), LaunchFailure> {
         if let Some(earlier) = self.others.iter().find(|other| self.can_start_again(other)) {
-            match self.task.client.inspect_container(&earlier.id, None).await {
+            match self.task.client.read_container(&earlier.id).await {
                 Ok(found) if !is_running(&found) && local_ports::has_outdated_address(&found, plan) => {}
                 Ok(found) => return Ok((found, false)),
                 Err(error) if is_absent(&error) => {}
@@ -163,10 +163,7 @@ impl KeptStart<'_> {
             let attached = logs::attach(client, id, is_stopped, has_terminal).await;
             if !is_stopped {
                 // A start would undo a stop that has come since.
-                return Ok((
-                    client.inspect_container(id, None).await.map_err(|error| explain(&error))?,
-                    attached,
-                ));
+                return Ok((client.read_container(id).await.map_err(|error| explain(&error))?, attached));
             }
             let problem = match start::start_created(client, id, Vec::new()).await {
                 Ok(found) => return Ok((found, attached)),

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::commands::{ContainerCommands, DETACH_KEYS, plain_output};
 use super::logs::read_ahead::{EngineProcess, read_ahead};
 use super::terminal_stream;
-use crate::engine::{RawConnection, explain, if_applicable};
+use crate::engine::{RawConnection, ReadContainers as _, explain, if_applicable};
 
 /// How a client connects to the program of a container.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +102,7 @@ impl SessionControl for MainProcess {
     /// Returns 0 at once if a person has left the terminal, and the container goes on.
     async fn exit_code(&self) -> Result<u8, ContainerError> {
         let has_left = async {
-            let found = self.container.client.inspect_container(&self.container.name, None).await;
+            let found = self.container.client.read_container(&self.container.name).await;
             found.ok().and_then(|found| found.state?.running) == Some(true)
         };
         tokio::select! {

@@ -13,7 +13,7 @@ use mesita_os::users;
 
 use super::container_plan::{ContainerPlan, docker_info};
 use super::labels;
-use crate::engine::explain;
+use crate::engine::{ReadContainers as _, explain};
 
 /// What a user can do if another program holds a port.
 const REMEDY: &str = "stop that, or choose another port";
@@ -93,7 +93,7 @@ fn container_port(mapping: &PortMapping) -> Result<String, String> {
 pub(super) async fn explain_taken(client: &bollard::Docker, problem: &str) -> Option<String> {
     let (address, is_udp) = taken_port(problem)?;
     let port = format!("the host port {address}{} is taken", if is_udp { "/udp" } else { "" });
-    let holder = match client.list_containers(Some(ListContainersOptionsBuilder::new().build())).await {
+    let holder = match client.read_containers(Some(ListContainersOptionsBuilder::new().build())).await {
         Ok(running) => running.iter().find(|one| publishes(one, address.port(), is_udp)).map(name_of),
         Err(error) => {
             tracing::debug!(problem = %explain(&error), "cannot look for the container that holds a port");

@@ -28,7 +28,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::hooks::keep_end;
 use super::labels;
-use crate::engine::{Engine, connect_inside, explain};
+use crate::engine::{Engine, ReadContainers as _, connect_inside, explain};
 
 /// Time limit for a connection when the probe itself has none.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -159,13 +159,13 @@ impl ContainerPorts {
         let wanted = vec![format!("{}={framework}", labels::FRAMEWORK)];
         let options =
             ListContainersOptionsBuilder::new().filters(&HashMap::from([("label", wanted)])).build();
-        let (listed, task) = (client.list_containers(Some(options)).await.ok()?, task.to_string());
+        let (listed, task) = (client.read_containers(Some(options)).await.ok()?, task.to_string());
         let running = || listed.iter().filter_map(|found| found.id.as_ref().zip(found.labels.as_ref()));
         // The labels of a container that outlives its tasks name only the first one.
         let kept: Vec<_> = running().filter(|(_, own)| labels::is_kept_for_app_of(own, &task)).collect();
         let only = kept.first().copied().filter(|_| kept.len() == 1);
         let engine_id = running().find(|(_, own)| own.get(labels::TASK) == Some(&task)).or(only)?.0.clone();
-        let found = client.inspect_container(&engine_id, None).await.ok()?;
+        let found = client.read_container(&engine_id).await.ok()?;
         let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
         let target = ProbeTarget {
             engine_id,
@@ -209,7 +209,7 @@ impl TaskNetwork for ContainerPorts {
 /// start the same command again, which on a laptop takes a notable share of the processors.
 pub(super) async fn is_healthy_for_engine(client: &bollard::Docker, name: &str) -> bool {
     // If the engine does not answer, the agent's own check says so.
-    let found = tokio::time::timeout(LOOKUP_TIMEOUT, client.inspect_container(name, None)).await;
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, client.read_container(name)).await;
     let state = found.ok().and_then(|found| found.ok()?.state);
     let health = state
         .filter(|state| state.running == Some(true) && state.paused != Some(true))

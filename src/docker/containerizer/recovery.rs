@@ -18,7 +18,7 @@ use super::engine_absence::RECOVERY_PATIENCE;
 use super::group_network::{JoinedNetworks, is_holder};
 use super::logs::{self, Copier};
 use super::{binds, claims, labels};
-use crate::engine::{explain, is_absent};
+use crate::engine::{ReadContainers as _, explain, is_absent};
 
 impl Shared {
     /// Every container of an agent, running or not.
@@ -97,7 +97,7 @@ impl Shared {
             return Ok(SurvivorState::Ended { exit: Exit::Code(0), at, out_of_memory: false });
         }
         let client = self.engine.client().await?;
-        let found = match client.inspect_container(&name, None).await {
+        let found = match client.read_container(&name).await {
             Ok(found) => found,
             Err(error) if is_absent(&error) && run.is_some() => {
                 let exit = self.exit_in_absence(&spec, None, Exit::Lost);

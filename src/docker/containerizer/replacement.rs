@@ -20,7 +20,7 @@ use super::ownership::{ContainerOwner, ProjectContainer, Role};
 use super::start::{self, refused};
 use super::start_permit::StartPermit;
 use super::{binds, kept_plan, labels, networks};
-use crate::engine::{explain, find_image, if_present, is_absent, is_conflict};
+use crate::engine::{ReadContainers as _, explain, find_image, if_present, is_absent, is_conflict};
 
 /// Attempts to create a container whose name is taken. The engine reserves a name before it knows the container, and frees
 /// it after it has forgotten the container.
@@ -181,7 +181,7 @@ impl KeptStart<'_> {
                 // Of two owners that race, at least one sees the container of the other.
                 self.task.containers_beside(service, &data).await?;
             }
-            client.inspect_container(&name, None).await.map_err(|error| explain(&error))
+            client.read_container(&name).await.map_err(|error| explain(&error))
         };
         let completed = Box::pin(completing).await;
         if completed.is_err() {
@@ -191,7 +191,7 @@ impl KeptStart<'_> {
     }
 
     async fn resolve_conflict(&self, name: &str) -> Result<NameConflict, String> {
-        let Some(holder) = if_present(self.task.client.inspect_container(name, None).await)? else {
+        let Some(holder) = if_present(self.task.client.read_container(name).await)? else {
             return Ok(NameConflict::Retry);
         };
         let id = holder.id.as_deref().unwrap_or_default();

@@ -21,7 +21,7 @@ use super::container_plan::{ContainerPlan, docker_info};
 use super::containers::{Shared, TaskContext, is_running, started_at};
 use super::group_network::GroupMember;
 use super::ownership::ProjectContainer;
-use crate::engine::{explain, if_applicable, if_present, is_absent};
+use crate::engine::{ReadContainers as _, explain, if_applicable, if_present, is_absent};
 
 /// How long the agent leaves a container without its network. A deployment that replaced the owner of the network ends
 /// the container within this time, and then no task is lost.
@@ -60,7 +60,7 @@ impl TaskContext<'_> {
         let mut candidates = Vec::new();
         for name in names {
             // It may have ended in the meantime.
-            let found = if_present(client.inspect_container(&name, None).await)?;
+            let found = if_present(client.read_container(&name).await)?;
             let found = found.filter(|found| is_running(found) || is_create_only);
             candidates.extend(found.map(|found| (found, name)));
         }
@@ -119,7 +119,7 @@ impl Shared {
     async fn end_if_cut_off(&self, container_id: &ContainerId, owner: &str) -> Result<(), String> {
         let client = self.engine.client().await?;
         let own_start = self.state().running.get(container_id).and_then(|running| running.started_at);
-        match client.inspect_container(owner, None).await {
+        match client.read_container(owner).await {
             // An owner that has started again has a new network.
             Ok(found)
                 if is_running(&found) && own_start.is_none_or(|own| started_at(&found) <= Some(own)) =>

@@ -23,7 +23,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 use nix::sys::signal::Signal;
 
 use super::containers::{RETRY_DELAYS, Shared, TaskContext, is_running, started_at};
-use crate::engine::{explain, is_absent, is_podman, time_parameter};
+use crate::engine::{ReadContainers as _, explain, is_absent, is_podman, time_parameter};
 
 /// Time that the events about the end of a container get to arrive, after the engine has reported that end.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -171,7 +171,7 @@ impl Shared {
         let Some(run) = run else { return end.unwrap_or((Exit::Lost, false, now)) };
         let code = run.exit_code.unwrap_or(KILLED);
         let is_own_wish = self.state().running.get(container_id).is_some_and(|running| running.is_signalled);
-        let found = async { self.engine.client().await.ok()?.inspect_container(name, None).await.ok() }.await;
+        let found = async { self.engine.client().await.ok()?.read_container(name).await.ok() }.await;
         // The user may also have stopped a later run. Any signal through the engine keeps it from restarting the container.
         let is_kept_down = found.as_ref().is_none_or(|found| {
             policy_of(found).is_some() && !is_running(found) && !has_start_error(found) && !run.is_signalled
@@ -227,7 +227,7 @@ impl Shared {
             loop {
                 tokio::time::sleep(backoff.next_delay()).await;
                 let Ok(client) = self.engine.client().await else { continue };
-                match client.inspect_container(name, None).await {
+                match client.read_container(name).await {
                     Ok(found) if started_at(&found) != since => return None,
                     Ok(_) => break,
                     Err(_) => {}
@@ -275,7 +275,7 @@ impl TaskContext<'_> {
         let _ = self.shared.events.send(ContainerEvent::LaunchProgress { container_id, message });
         loop {
             tokio::time::sleep(RESTART_POLL_INTERVAL).await;
-            match self.client.inspect_container(before.id.as_deref().unwrap_or_default(), None).await {
+            match self.client.read_container(before.id.as_deref().unwrap_or_default()).await {
                 Ok(found) if !is_running(&found) && !has_start_error(&found) => {
                     return Ok(RestartOutcome::Stopped(code));
                 }

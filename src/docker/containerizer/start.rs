@@ -27,7 +27,7 @@ use super::networks::NetworkUse;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
 use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
-use crate::engine::{add_proxies, explain, mounts_subpaths, sets_mac_addresses};
+use crate::engine::{ReadContainers as _, add_proxies, explain, mounts_subpaths, sets_mac_addresses};
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
 /// from the previous container. After the last pause, the engine chooses the address.
@@ -343,7 +343,7 @@ pub(super) async fn start_created(
     connect(client, name, networks).await?;
     let started = async {
         client.start_container(name, None).await?;
-        client.inspect_container(name, None).await
+        client.read_container(name).await
     };
     match started.await {
         Ok(found) => Ok(found),

@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use mesita_api::task_labels::NetworkSettings;
 
 use super::networks::{BRIDGE_NAME, remove};
-use crate::engine::{explain, if_present, is_absent};
+use crate::engine::{ReadContainers as _, explain, if_present, is_absent};
 
 /// The subnets in the description of a network.
 pub(super) fn subnets_of(ipam: Option<&Ipam>) -> Vec<IpNet> {
@@ -174,7 +174,7 @@ async fn members(client: &Docker, network: &str) -> Result<Vec<(String, Endpoint
     let found = client.inspect_network(network, None).await.map_err(|error| explain(&error))?;
     let mut members = Vec::new();
     for id in found.containers.unwrap_or_default().into_keys() {
-        let Some(found) = if_present(client.inspect_container(&id, None).await)? else { continue };
+        let Some(found) = if_present(client.read_container(&id).await)? else { continue };
         let settings = found.network_settings.and_then(|settings| settings.networks?.remove(network));
         members.extend(settings.map(|settings| (id, settings)));
     }

@@ -21,7 +21,7 @@ use super::commands::{ContainerCommands, DETACH_KEYS};
 use super::container_plan::name_of;
 use super::main_process::{self, AttachRequest};
 use super::{claims, labels};
-use crate::engine::{Engine, EngineError, explain, if_present, is_absent};
+use crate::engine::{Engine, EngineError, ReadContainers as _, explain, if_present, is_absent};
 
 /// How long the engine may take to copy the files of one `mesita cp`.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -68,7 +68,7 @@ impl TaskContainer {
             let own = container.labels.unwrap_or_default();
             let is_of_app = labels::is_kept_for_app_of(&own, &location.task_id);
             let Some(engine_id) = container.id.filter(|_| is_of_app) else { continue };
-            let Some(found) = if_present(client.inspect_container(&engine_id, None).await)? else { continue };
+            let Some(found) = if_present(client.read_container(&engine_id).await)? else { continue };
             let pid = found.state.and_then(|state| u32::try_from(state.pid?).ok());
             if own.get(labels::TASK) == Some(&location.task_id) || pid.is_some() && pid == location.pid {
                 return Ok(Some(Self::with_id(client, &engine_id)));
@@ -88,7 +88,7 @@ impl TaskContainer {
         }
         let client = Engine::default().client().await?.clone();
         let name = name_of(&location.container_id);
-        let Some(found) = if_present(client.inspect_container(&name, None).await)? else {
+        let Some(found) = if_present(client.read_container(&name).await)? else {
             return Self::find_kept(client, location).await;
         };
         let labels = found.config.and_then(|config| config.labels).unwrap_or_default();

@@ -6,7 +6,7 @@ use bollard::models::ContainerSummary;
 use bollard::query_parameters::ListContainersOptionsBuilder;
 
 use super::connection::{Engine, is_absent};
-use super::{EngineError, is_conflict};
+use super::{EngineError, ReadContainers as _, is_conflict};
 
 /// Whether the engine has a volume with this name.
 ///
@@ -31,7 +31,7 @@ pub(crate) async fn all_containers(
 ) -> Result<Vec<ContainerSummary>, EngineError> {
     let filters: HashMap<_, _> = filters.iter().map(|(name, values)| (*name, values.to_vec())).collect();
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    Ok(client.list_containers(Some(options)).await?)
+    Ok(client.read_containers(Some(options)).await?)
 }
 
 /// The answer to a request about a container, an image or the like. `None` if the engine does not have that object.

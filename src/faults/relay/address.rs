@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use mesita_api::interfaces::AddressLender;
 use mesita_docker::containerizer::{ADDRESS_RELAY_PREFIX, bridge_name};
-use mesita_docker::engine::Engine;
+use mesita_docker::engine::{Engine, ReadContainers as _};
 use serde_json::json;
 
 use super::container::{PROGRAM_PATH, RELAY_LABEL, RelayLauncher, remove};
@@ -60,7 +60,7 @@ impl AddressRelays {
             },
         });
         // Its predecessor may still be ending.
-        if let Some(id) = client.inspect_container(&name, None).await.ok().and_then(|found| found.id) {
+        if let Some(id) = client.read_container(&name).await.ok().and_then(|found| found.id) {
             remove(client.clone(), id).await;
         }
         client

@@ -14,7 +14,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use mesita_docker::containerizer::service_of_container;
-use mesita_docker::engine::{EngineError, is_absent};
+use mesita_docker::engine::{EngineError, ReadContainers as _, is_absent};
 
 use crate::core::address_pool::AddressPool;
 use crate::core::plan::{BrokenLink, Container};
@@ -30,7 +30,7 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// All containers, because one of another project can take the address of a stopped service in a shared network.
 pub(super) async fn list(client: &Docker, faults: &[BrokenLink]) -> Result<Vec<Container>, RelayError> {
     let options = ListContainersOptionsBuilder::new().all(true).build();
-    let listed = client.list_containers(Some(options)).await.map_err(EngineError::from)?;
+    let listed = client.read_containers(Some(options)).await.map_err(EngineError::from)?;
     let mut containers: Vec<_> = listed.into_iter().filter_map(read).collect();
     let mut taken = BTreeSet::new();
     for container in containers.iter_mut().filter(|one| !one.is_running && one.has_fault(faults)) {

@@ -7,7 +7,7 @@ use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::volumes::{ExistingVolume, VolumeSettings};
-use mesita_docker::engine::{Engine, EngineError};
+use mesita_docker::engine::{Engine, EngineError, ReadContainers as _};
 
 /// Gives the volumes of a project that must stay as they are their present driver and options, so that their services
 /// do not restart in vain. Returns a warning for each of them.
@@ -61,5 +61,5 @@ pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec
 async fn is_in_use(client: &bollard::Docker, volume: &str) -> Result<bool, EngineError> {
     let filters = HashMap::from([("volume", vec![volume])]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    Ok(!client.list_containers(Some(options)).await?.is_empty())
+    Ok(!client.read_containers(Some(options)).await?.is_empty())
 }

@@ -11,7 +11,7 @@ use mesita_agent::containerizer::Archive;
 use mesita_base::time::Timestamp;
 use mesita_client::{ClientError, Result};
 use mesita_docker::containerizer::TaskContainer;
-use mesita_docker::engine::{explain, is_absent, time_parameter};
+use mesita_docker::engine::{ReadContainers as _, explain, is_absent, time_parameter};
 
 use super::list::{ProjectContainers, ServiceContainer, engine_error};
 use super::unowned::ContainerChange;
@@ -106,7 +106,7 @@ impl ProjectContainers {
     /// The exit code of a container whose wait has returned 0. Docker before 23 also returns that if its restart policy was
     /// quicker than the answer (moby/moby#39352).
     async fn confirm_success(&self, id: &str) -> Result<Option<i64>> {
-        let state = match self.client.inspect_container(id, None).await {
+        let state = match self.client.read_container(id).await {
             Ok(found) if found.restart_count > Some(0) => found.state.unwrap_or_default(),
             Err(error) if !is_absent(&error) => return Err(engine_error(error)),
             _ => return Ok(Some(0)),

@@ -11,7 +11,7 @@ use mesita_client::services::names::service_of;
 use mesita_client::{ClientError, Result};
 use mesita_compose::apps::app_id;
 use mesita_docker::containerizer::labels;
-use mesita_docker::engine::{Engine, explain, is_absent};
+use mesita_docker::engine::{Engine, ReadContainers as _, explain, is_absent};
 
 /// The error for a request that the engine has refused.
 pub fn engine_error(error: bollard::errors::Error) -> ClientError {
@@ -133,7 +133,7 @@ impl ProjectContainers {
     /// # Errors
     /// The engine does not answer.
     pub async fn unlabeled_warning(&self) -> Result<Option<&'static str>> {
-        let running = self.client.list_containers(None).await.map_err(engine_error)?;
+        let running = self.client.read_containers(None).await.map_err(engine_error)?;
         let group = app_id(&self.project, "");
         let has_any = running.iter().filter_map(|one| one.labels.as_ref()).any(|own| {
             let is_in_group = own.get(labels::TASK).is_some_and(|task| service_of(task).starts_with(&group));
@@ -150,7 +150,7 @@ impl ProjectContainers {
     /// The engine does not answer.
     pub async fn of_all_projects(&self, with_stopped: bool) -> Result<Vec<ServiceContainer>> {
         let options = ListContainersOptionsBuilder::new().all(with_stopped).build();
-        let listed = self.client.list_containers(Some(options)).await.map_err(engine_error)?;
+        let listed = self.client.read_containers(Some(options)).await.map_err(engine_error)?;
         let found = listed.into_iter().filter_map(ServiceContainer::read);
         Ok(found.filter(|container| container.project().is_some_and(|name| !name.is_empty())).collect())
     }
@@ -160,7 +160,7 @@ impl ProjectContainers {
     /// # Errors
     /// The engine does not answer.
     pub async fn state_of(&self, container: &ServiceContainer) -> Result<Option<ContainerState>> {
-        match self.client.inspect_container(&container.id, None).await {
+        match self.client.read_container(&container.id).await {
             Ok(found) => Ok(found.state),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(engine_error(error)),
@@ -170,6 +170,6 @@ impl ProjectContainers {
     async fn with_label(&self, label: &str) -> Result<Vec<ContainerSummary>> {
         let filters = HashMap::from([("label", vec![format!("{label}={}", self.project)])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        self.client.list_containers(Some(options)).await.map_err(engine_error)
+        self.client.read_containers(Some(options)).await.map_err(engine_error)
     }
 }

@@ -8,7 +8,7 @@ use bollard::query_parameters::{
 };
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
-use mesita_docker::engine::{is_absent, is_conflict};
+use mesita_docker::engine::{ReadContainers as _, is_absent, is_conflict};
 
 use super::list::{ProjectContainers, engine_error};
 
@@ -74,7 +74,7 @@ impl ProjectContainers {
     /// The container has ended or is unhealthy instead, or the engine does not describe it.
     pub async fn await_condition(&self, container: &str, condition: Condition) -> Result<()> {
         loop {
-            let found = self.client.inspect_container(container, None).await.map_err(engine_error)?;
+            let found = self.client.read_container(container).await.map_err(engine_error)?;
             let state = found.state.unwrap_or_default();
             let exit_code = state.exit_code.filter(|_| state.running != Some(true));
             let problem = match (condition, exit_code, state.health.and_then(|health| health.status)) {

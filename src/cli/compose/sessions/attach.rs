@@ -3,6 +3,7 @@
 use clap::Args;
 use mesita_client::{ClientError, Exit, Result};
 use mesita_docker::containerizer::AttachRequest;
+use mesita_docker::engine::ReadContainers as _;
 use mesita_project::containers::engine_error;
 
 use super::target::{Index, Streams};
@@ -34,7 +35,7 @@ pub(super) async fn run(arguments: Attach, context: &Context) -> Result<Exit> {
         return Err(ClientError::new("attach has no dry run").hint("leave out --dry-run"));
     }
     let (containers, container) = arguments.index.running(&arguments.service, context).await?;
-    let found = containers.client.inspect_container(&container.id, None).await.map_err(engine_error)?;
+    let found = containers.client.read_container(&container.id).await.map_err(engine_error)?;
     if found.state.is_some_and(|state| state.paused == Some(true)) {
         return Err(ClientError::new("cannot attach to a paused container, unpause it first"));
     }

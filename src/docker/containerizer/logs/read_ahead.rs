@@ -15,6 +15,8 @@ use mesita_os::processes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::engine::ReadContainers as _;
+
 /// Bytes that a reader takes beyond its usual limit after the end of a process. The buffers of the engine and of a
 /// connection hold less.
 pub(super) const LAST_OUTPUT_BYTES: u64 = 16 * 1024 * 1024;
@@ -88,7 +90,7 @@ impl EngineProcess {
                 (found.container_id, found.pid)
             }
             None => {
-                let found = self.client.inspect_container(&self.container, None).await?;
+                let found = self.client.read_container(&self.container).await?;
                 (found.id, found.state.and_then(|state| state.pid))
             }
         };

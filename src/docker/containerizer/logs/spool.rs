@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::read_ahead::{EngineProcess, LAST_OUTPUT_BYTES};
 use super::reading::PIECE_BYTES;
 use super::{Attached, DRIVER, END_TIMEOUT, ENGINE_LOG_FILE_MIB, Entries, RETRY_DELAYS};
-use crate::engine::{Engine, explain};
+use crate::engine::{Engine, ReadContainers as _, explain};
 
 /// Interval between two checks whether a full spool has room again.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -108,8 +108,7 @@ impl Spools {
         {
             return Ok(());
         }
-        let found =
-            client.inspect_container(source.container, None).await.map_err(|error| explain(&error))?;
+        let found = client.read_container(source.container).await.map_err(|error| explain(&error))?;
         let runs = found.state.is_some_and(|state| state.running == Some(true));
         if runs { Err("the engine closed it".to_owned()) } else { Ok(()) }
     }
@@ -123,7 +122,7 @@ impl Spools {
     async fn fill_from_log(&mut self, mut source: Source<'_>) -> Result<(), String> {
         let unreadable = |error| format!("the engine's log cannot be read: {}", explain(&error));
         let client = source.engine.client().await?;
-        let found = client.inspect_container(source.container, None).await.map_err(unreadable)?;
+        let found = client.read_container(source.container).await.map_err(unreadable)?;
         if found.host_config.and_then(|host| host.log_config?.typ).as_deref() != Some(DRIVER) {
             return Err("the log of this engine does not keep output unchanged".to_owned());
         }

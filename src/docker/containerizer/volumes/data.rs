@@ -13,7 +13,7 @@ use super::creation::remove_with_stopped_users;
 use crate::containerizer::archives::load_kept_image;
 use crate::containerizer::labels;
 use crate::engine::volumes::VolumeSettings;
-use crate::engine::{Engine, RegistryLogins, explain, find_image, if_present, pull_for};
+use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_image, if_present, pull_for};
 
 /// The volumes of the engine that the `docker` command would use.
 #[derive(Debug, Default)]
@@ -84,7 +84,7 @@ impl EngineVolumes {
         let filters = HashMap::from([("volume", vec![name])]);
         let options = ListContainersOptionsBuilder::new().filters(&filters).build();
         let running =
-            self.client().await?.list_containers(Some(options)).await.map_err(|error| no_answer(&error))?;
+            self.client().await?.read_containers(Some(options)).await.map_err(|error| no_answer(&error))?;
         let described = running.into_iter().map(|user| {
             let name = user.names.into_iter().flatten().next().or(user.id).unwrap_or_default();
             (
@@ -101,8 +101,7 @@ impl EngineVolumes {
     /// The engine refuses, or does not answer.
     pub async fn set_paused(&self, container: &str, pauses: bool) -> Result<bool, TransferError> {
         let client = self.client().await?;
-        let found =
-            if_present(client.inspect_container(container, None).await).map_err(TransferError::passing)?;
+        let found = if_present(client.read_container(container).await).map_err(TransferError::passing)?;
         let state = found.and_then(|found| found.state).unwrap_or_default();
         let was_paused = state.paused == Some(true);
         let changed = match (was_paused, pauses) {

@@ -21,7 +21,7 @@ use super::data::EngineVolumes;
 use crate::containerizer::binds::bind_mount;
 use crate::containerizer::containers::is_running;
 use crate::containerizer::labels;
-use crate::engine::{EngineError, all_containers, explain, if_present};
+use crate::engine::{EngineError, ReadContainers as _, all_containers, explain, if_present};
 
 /// Time in which the service must pass. The leader gives a transfer up after ten minutes without progress.
 const TIMEOUT: Duration = Duration::from_secs(9 * 60);
@@ -94,7 +94,7 @@ impl ScratchContainer<'_> {
             client.create_container(Some(options), scratch_container(original.settings, volumes)).await?;
             client.start_container(name, None).await?;
             let is_starting = |found| is_running(&found) && !listens(&found);
-            while original.awaits_port && is_starting(client.inspect_container(name, None).await?) {
+            while original.awaits_port && is_starting(client.read_container(name).await?) {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
             "it has not ended".clone_into(&mut last_failure);
@@ -148,7 +148,7 @@ pub(super) async fn writer(
     for listed in all_containers(client, &[("volume", volumes)]).await? {
         let has = |label: &str| listed.labels.as_ref().is_some_and(|own| own.contains_key(label));
         if has(labels::AGENT) && !has(labels::ONE_OFF) && !has(labels::CLAIM) {
-            all.push(client.inspect_container(&listed.id.unwrap_or_default(), None).await?);
+            all.push(client.read_container(&listed.id.unwrap_or_default()).await?);
         }
     }
     let is_written = |mount: &MountPoint| {
@@ -256,7 +256,7 @@ fn scratch_mounts(
 async fn early_end(client: &Docker, name: &str) -> Option<String> {
     // A command fails a moment before the engine knows of the end of its container.
     tokio::time::sleep(CHECK_INTERVAL).await;
-    let state = client.inspect_container(name, None).await.ok().filter(|found| !is_running(found))?.state?;
+    let state = client.read_container(name).await.ok().filter(|found| !is_running(found))?.state?;
     let code = state.exit_code.filter(|_| state.error.as_deref().unwrap_or_default().is_empty())?;
     let logs =
         client.logs(name, Some(LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build()));

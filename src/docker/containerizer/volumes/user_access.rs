@@ -22,9 +22,9 @@ use mesita_os::users;
 use tar::EntryType;
 
 use crate::containerizer::container_plan::{SANDBOX_PATH, docker_info};
-use crate::engine::explain;
 use crate::engine::owners::{Owner, download, find_user, is_root, read_entries, upload};
 use crate::engine::volumes::ExistingVolume;
+use crate::engine::{ReadContainers as _, explain};
 
 /// Permissions with which the agent, if it is not root, keeps its access to a directory through its group.
 const GROUP_ACCESS: u32 = 0o070;
@@ -52,7 +52,7 @@ async fn try_grant(client: &Docker, container: &str, spec: &LaunchSpec) -> Resul
     if !has_volumes && !needs_sandbox(spec) && spec.mounts.is_empty() {
         return Ok(());
     }
-    let found = client.inspect_container(container, None).await.map_err(|error| explain(&error))?;
+    let found = client.read_container(container).await.map_err(|error| explain(&error))?;
     let user = found.config.as_ref().and_then(|config| config.user.clone()).unwrap_or_default();
     if is_root(&user) {
         return Ok(());
