@@ -77,6 +77,14 @@ fn a_fixed_address_and_a_subnet_survive_changes_of_their_service_and_their_netwo
     let stages: Vec<Value> =
         networks_of(&own_run_id()).iter().map(|one| one["Labels"]["stage"].clone()).collect();
     assert_eq!(stages, ["two"]);
+
+    // The network is replaced while the container with the fixed address is stopped.
+    folder.says(&["compose", "stop", "web"]);
+    folder.save(&file("three"));
+    folder.says(&["compose", "up", "-d", "--no-deps", "front"]);
+    folder.says(&["compose", "start", "web"]);
+    assert_eq!(addresses(&folder, "web"), BTreeSet::from([fixed.clone()]));
+    reaches(&folder, "front", "web");
 }
 
 #[test]

@@ -27,7 +27,7 @@ use super::start::{self, StartedContainer, refused};
 use super::start_permit::StartPermit;
 use super::volumes::user_access;
 use super::{kept_plan, labels, local_ports, logs};
-use crate::engine::{ReadContainers as _, explain, is_absent};
+use crate::engine::{ReadContainers as _, explain, is_absent, is_podman};
 
 /// The start of one task.
 pub(super) struct KeptStart<'a> {
@@ -104,6 +104,10 @@ impl KeptStart<'_> {
         // The engine or its user may have started the container. Then the task adopts it.
         let is_stopped = !is_running(&found) || restart == RestartOutcome::Failed;
         if is_stopped {
+            // Podman does not report the address of a stopped container, so the replacement of a network loses it.
+            if !is_new && has_addresses(&plan) && is_podman().await? {
+                Box::pin(reconnect(client, &id, &plan)).await.map_err(refused)?;
+            }
             Box::pin(self.task.run_pre_start(&plan, &id, permit)).await?;
         }
         permit.check()?;
@@ -181,16 +185,25 @@ impl KeptStart<'_> {
                     endpoint.ipv4.take_if(|address| self.chosen.contains(address));
                 }
             }
-            for endpoint in &plan.endpoints {
-                let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
-                // If the container is still connected, the next step fails.
-                if let Err(error) = client.disconnect_network(&endpoint.name, request).await {
-                    tracing::debug!(problem = %explain(&error), container = %id, "cannot disconnect a container");
-                }
-            }
-            start::connect(client, id, plan.endpoints.iter().cloned().map(start::settings).collect()).await?;
+            reconnect(client, id, &plan).await?;
         }
     }
+}
+
+fn has_addresses(plan: &ContainerPlan) -> bool {
+    plan.endpoints.iter().any(|one| one.ipv4.is_some() || one.ipv6.is_some() || one.mac_address.is_some())
+}
+
+/// Connects a stopped container to its networks anew, with the addresses of the plan.
+async fn reconnect(client: &Docker, id: &str, plan: &ContainerPlan) -> Result<(), String> {
+    for endpoint in &plan.endpoints {
+        let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
+        // If the container is still connected, the next step fails.
+        if let Err(error) = client.disconnect_network(&endpoint.name, request).await {
+            tracing::debug!(problem = %explain(&error), container = %id, "cannot disconnect a container");
+        }
+    }
+    start::connect(client, id, plan.endpoints.iter().cloned().map(start::settings).collect()).await
 }
 
 /// The time of the last output of the earlier runs of a container.

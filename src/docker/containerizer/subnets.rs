@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use mesita_api::task_labels::NetworkSettings;
 
 use super::networks::{BRIDGE_NAME, remove};
-use crate::engine::{ReadContainers as _, explain, if_present, is_absent};
+use crate::engine::{ReadContainers as _, all_containers, explain, if_present, is_absent, is_podman};
 
 /// The subnets in the description of a network.
 pub(super) fn subnets_of(ipam: Option<&Ipam>) -> Vec<IpNet> {
@@ -171,9 +171,16 @@ pub(super) async fn replace(client: &Docker, old: Network, new: NetworkCreateReq
 
 /// The ids of the containers in a network, with their settings there.
 async fn members(client: &Docker, network: &str) -> Result<Vec<(String, EndpointSettings)>, String> {
-    let found = client.inspect_network(network, None).await.map_err(|error| explain(&error))?;
+    let ids: Vec<String> = if is_podman().await? {
+        // Podman keeps a network for its stopped containers, too, but does not name them in its description.
+        let listed = all_containers(client, &[("network", &[network])]).await?;
+        listed.into_iter().filter_map(|container| container.id).collect()
+    } else {
+        let found = client.inspect_network(network, None).await.map_err(|error| explain(&error))?;
+        found.containers.unwrap_or_default().into_keys().collect()
+    };
     let mut members = Vec::new();
-    for id in found.containers.unwrap_or_default().into_keys() {
+    for id in ids {
         let Some(found) = if_present(client.read_container(&id).await)? else { continue };
         let settings = found.network_settings.and_then(|settings| settings.networks?.remove(network));
         members.extend(settings.map(|settings| (id, settings)));
