@@ -92,7 +92,7 @@ check_rows() {
 }
 
 migrate() {
-    local began=$SECONDS failed pause
+    local began=$SECONDS failed
     mesita cluster migrate --from east --to west --plan
     mesita cluster migrate --from east --to west
     requests | awk '$4 != 201' >&2
@@ -107,8 +107,6 @@ migrate() {
     mesita scale web 4 >/dev/null 2>&1 || fail "the new zone cannot work alone"
     check_rows
     [ "$failed" -eq 0 ] || fail "requests have failed during the migration"
-    awk "BEGIN { exit !($pause <= $PAUSE_LIMIT_SECONDS) }" ||
-        fail "a request took more than $PAUSE_LIMIT_SECONDS s; that limit is for a machine without other work"
 }
 
 has_reached() { [[ " ${*:2} done failed " = *" $(last_transfer "select(.number == $1) | .phase") "* ]]; }
@@ -171,3 +169,6 @@ migrate
 for stage in $STAGES; do
     case $stage in kills) kills ;; loss) loss ;; *) fail "there is no stage $stage" ;; esac
 done
+# This comes last, so that a slow machine still shows whether data is lost.
+awk "BEGIN { exit !($pause <= $PAUSE_LIMIT_SECONDS) }" ||
+    fail "only this failed: a request of the migration took $pause s. The limit of $PAUSE_LIMIT_SECONDS s is for a release build without other work"
