@@ -50,6 +50,8 @@ pub(super) struct MasterLink {
     confirm_at: Option<Mono>,
     /// When the framework next asks the master about all tasks.
     reconcile_all_at: Option<Mono>,
+    /// When the framework next asks the master about unreachable tasks whose agents have returned.
+    reconcile_returned_at: Option<Mono>,
     /// The framework has asked about all tasks since it last subscribed.
     has_reconciled_all: bool,
 }
@@ -72,6 +74,7 @@ impl MasterLink {
             roles: [Role::new(DEFAULT)].into(),
             confirm_at: None,
             reconcile_all_at: None,
+            reconcile_returned_at: None,
             has_reconciled_all: false,
         }
     }
@@ -85,8 +88,22 @@ impl MasterLink {
         match self.state {
             SubscriptionState::Unsubscribed => is_needed.then_some(self.retry_at),
             SubscriptionState::Subscribing => None,
-            SubscriptionState::Subscribed => self.confirm_at.into_iter().chain(self.reconcile_all_at).min(),
+            SubscriptionState::Subscribed => {
+                [self.confirm_at, self.reconcile_all_at, self.reconcile_returned_at]
+                    .into_iter()
+                    .flatten()
+                    .min()
+            }
         }
+    }
+
+    pub(super) fn note_returned_agent(&mut self) {
+        self.reconcile_returned_at = Some(Mono::default());
+    }
+
+    /// Notes that the master calls a task unreachable whose agent is reachable. Either news may be the older one.
+    pub(super) fn note_doubtful_loss(&mut self, now: Mono) {
+        self.reconcile_returned_at.get_or_insert_with(|| now.after(CONFIRM_RETRY_INTERVAL));
     }
 }
 
@@ -171,7 +188,7 @@ impl Services {
         if self.link.confirm_at.is_none_or(|at| at > now.mono) {
             return;
         }
-        let asked = self.reconcile(false, effects);
+        let asked = self.reconcile(|status| !status.confirmed, effects);
         self.link.confirm_at = asked.then(|| now.mono.after(CONFIRM_RETRY_INTERVAL));
     }
 
@@ -195,19 +212,29 @@ impl Services {
             SECOND_RECONCILE_ALL_DELAY
         }));
         self.link.has_reconciled_all = true;
-        self.reconcile(true, effects);
+        self.reconcile(|status| status.confirmed, effects);
         self.call(call::Type::Reconcile, |call| call.reconcile = Some(call::Reconcile::default()), effects);
     }
 
-    /// Asks the master about the tasks whose state it has reported (`confirmed`), or about the others. Returns
-    /// whether there are any.
-    fn reconcile(&self, confirmed: bool, effects: &mut Vec<Effect>) -> bool {
+    /// Asks the master about unreachable tasks whose agents have returned. By itself, it reports only those that the agent
+    /// knows, so a task whose launch was lost would seem to wait for its machine.
+    pub(super) fn reconcile_returned(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if self.link.reconcile_returned_at.take_if(|at| *at <= now.mono).is_some() {
+            let has_returned = |status: &InstanceStatus| self.is_agent_reachable(&status.instance);
+            self.reconcile(|status| status.unreachable.is_some() && has_returned(status), effects);
+        }
+    }
+
+    pub(super) fn is_agent_reachable(&self, instance: &Instance) -> bool {
+        self.nodes.get(&instance.agent_id).is_some_and(|agent| agent.is_reachable)
+    }
+
+    /// Asks the master about some of the tasks that are not over. Returns whether there are any.
+    fn reconcile(&self, is_asked: impl Fn(&InstanceStatus) -> bool, effects: &mut Vec<Effect>) -> bool {
         // The master does not know a task before its ACCEPT, and would report it as gone.
         let launching: BTreeSet<&str> = self.launching().map(|instance| instance.task_id.as_str()).collect();
         let asked = self.all_statuses().filter(|status| {
-            status.confirmed == confirmed
-                && !status.is_over()
-                && !launching.contains(status.instance.task_id.as_str())
+            is_asked(status) && !status.is_over() && !launching.contains(status.instance.task_id.as_str())
         });
         let tasks_of = |status: &InstanceStatus| {
             let agent_id = v1::AgentId { value: status.instance.agent_id.clone() };

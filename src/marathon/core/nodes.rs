@@ -85,6 +85,11 @@ impl Services {
                 continue;
             }
             has_changed = true;
+            let is_reachable = |agent: Option<&KnownAgent>| agent.map(|agent| agent.is_reachable);
+            if (is_reachable(self.nodes.get(&id)), is_reachable(agent.as_ref())) == (Some(false), Some(true))
+            {
+                self.link.note_returned_agent();
+            }
             self.operations.note_agent(&id, self.nodes.get(&id), agent.as_ref());
             is_drain_changed |= self.drains.note_agent(&id, agent.as_ref());
             self.nodes.set(id, agent);

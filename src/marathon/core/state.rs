@@ -189,6 +189,7 @@ impl Services {
         if self.link.is_subscribed() {
             self.confirm_tasks(now, effects);
             self.reconcile_all(now, effects);
+            self.reconcile_returned(now, effects);
             for app_id in self.timers.take_passed(now.mono) {
                 self.mark_dirty(&app_id);
             }

@@ -73,6 +73,9 @@ impl Services {
             expunge_at: limits.map(|(_, expunge)| at(expunge)),
             inactive: false,
         });
+        if self.is_agent_reachable(instance) {
+            self.link.note_doubtful_loss(now.mono);
+        }
         true
     }
 

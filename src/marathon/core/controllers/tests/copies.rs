@@ -452,6 +452,36 @@ fn a_launch_sets_a_removed_copy_aside_before_its_machine_has_reported_it() {
 }
 
 #[test]
+fn the_master_is_asked_about_an_unreachable_task_as_soon_as_its_agent_is_back() {
+    let mut disks = Disks::with_database();
+    let task = disks.nodes.script.tasks_of("/db");
+    let asked = |disks: &mut Disks, seconds| -> Vec<String> {
+        disks.run(seconds);
+        let calls = disks.nodes.script.take_calls(call::Type::Reconcile).into_iter();
+        calls
+            .filter_map(|call| call.reconcile)
+            .flat_map(|all| all.tasks)
+            .map(|one| one.task_id.value)
+            .collect()
+    };
+    disks.set_reachable("a", false);
+    asked(&mut disks, 0);
+    assert_eq!(asked(&mut disks, 5), [""; 0], "the agent is still away");
+
+    // The agent has never received the task, so it does not report it.
+    disks.set_reachable("a", true);
+    assert_eq!(asked(&mut disks, 1), task);
+    // The master has answered before it knew of the return.
+    disks.nodes.report(&task, TaskUnreachable);
+    assert_eq!(asked(&mut disks, 3), task);
+
+    disks.nodes.report(&task, v1::TaskState::TaskGone);
+    assert_eq!(asked(&mut disks, 5), [""; 0]);
+    assert_eq!(disks.nodes.hosts("/db"), "a");
+    assert_ne!(disks.nodes.script.tasks_of("/db"), task);
+}
+
+#[test]
 fn an_unreachable_task_does_not_outlive_one_of_its_volumes() {
     let mut disks = Disks::running(&[mounting("/db", &["data:/data", "wal:/wal"])]);
     disks.set_reachable("a", false);
