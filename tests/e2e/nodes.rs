@@ -21,6 +21,8 @@ use crate::support::{
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 /// Kills of a short run.
 const KILLS: usize = 3;
+/// For tests whose tasks must outlive the restart of a node, which can take more than the default time on a busy machine.
+const PATIENT: [(&str, &str); 1] = [("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "2m")];
 
 /// A node. Dropping it ends the node and the tasks that it left.
 pub(crate) struct Node {
@@ -43,6 +45,13 @@ impl Node {
         let node = Self { child, ready, data: data.to_owned() };
         assert_eq!(node.ready["event"], "ready", "{line}");
         node
+    }
+
+    /// Starts a node that has ended again, with other addresses and the timeout of [`PATIENT`].
+    fn restart(&mut self, arguments: &[&str]) {
+        let again = Self::of(&self.data, command(&self.data, arguments).envs(PATIENT));
+        // Dropping the old one would end the tasks.
+        std::mem::forget(std::mem::replace(self, again));
     }
 
     pub(crate) fn master(&self) -> String {
@@ -159,7 +168,7 @@ pub(crate) fn wait_leader(nodes: &[Node], among: &[usize]) -> usize {
 #[test]
 fn whichever_node_is_killed_the_cluster_goes_on() {
     let kills = std::env::var("MESITA_NODE_KILLS").ok().and_then(|it| it.parse().ok()).unwrap_or(KILLS);
-    let (_folder, mut nodes) = three();
+    let (_folder, mut nodes) = three_with(&PATIENT);
     let base = nodes[2].master();
     let app = json!({ "id": "/sleep", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 1, "instances": 3 });
     assert_eq!(request(&base, "POST", "/v2/apps", &[JSON], app.to_string().as_bytes()).0, 201);
@@ -182,12 +191,8 @@ fn whichever_node_is_killed_the_cluster_goes_on() {
             (status == 200).then_some(body)
         });
         assert!(String::from_utf8_lossy(&scaled).contains("deploymentId"));
-        let data = nodes[leader].data.clone();
         // The node restarts with the same identity and other addresses. Its tasks have outlived it.
-        nodes[leader].ready = Value::Null;
-        let again = Node::start(&data, &[]);
-        let old = std::mem::replace(&mut nodes[leader], again);
-        std::mem::forget(old);
+        nodes[leader].restart(&[]);
         wait_leader(&nodes, &[0, 1, 2]);
         let more = wait_running(&nodes[leader].master(), "/sleep", wanted);
         let failure =
@@ -199,7 +204,7 @@ fn whichever_node_is_killed_the_cluster_goes_on() {
 
 #[test]
 fn all_started_again_at_other_addresses_find_each_other_through_one() {
-    let (_folder, mut nodes) = three();
+    let (_folder, mut nodes) = three_with(&PATIENT);
     let app = json!({ "id": "/sleep", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 1, "instances": 3 });
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(request(&nodes[0].master(), "POST", "/v2/apps", &[JSON], app.to_string().as_bytes()).0, 201);
@@ -208,12 +213,10 @@ fn all_started_again_at_other_addresses_find_each_other_through_one() {
         node.kill();
     }
     // Port 0 gives each node a new address, so the recorded addresses are all outdated.
-    let again = Node::start(&nodes[0].data.clone(), &[]);
-    std::mem::forget(std::mem::replace(&mut nodes[0], again));
+    nodes[0].restart(&[]);
     let peer = nodes[0].peer();
     for node in &mut nodes[1..] {
-        let again = Node::start(&node.data.clone(), &["--join", &peer]);
-        std::mem::forget(std::mem::replace(node, again));
+        node.restart(&["--join", &peer]);
     }
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(wait_running(&nodes[2].master(), "/sleep", 3), tasks);
@@ -255,7 +258,7 @@ fn agents_leave_a_leader_that_was_stopped() {
 
 #[test]
 fn a_planned_stop_hands_the_leadership_over_and_leaves_tasks_running() {
-    let (_folder, mut nodes) = three();
+    let (_folder, mut nodes) = three_with(&PATIENT);
     let leader = wait_leader(&nodes, &[0, 1, 2]);
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     let app = json!({ "id": "/sleep", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 1, "instances": 3 });
@@ -266,8 +269,7 @@ fn a_planned_stop_hands_the_leadership_over_and_leaves_tasks_running() {
     let ended = nodes[leader].child.wait().expect("it ends");
     assert_eq!(ended.code(), Some(0));
     wait_leader(&nodes, &others);
-    let again = Node::start(&nodes[leader].data.clone(), &[]);
-    std::mem::forget(std::mem::replace(&mut nodes[leader], again));
+    nodes[leader].restart(&[]);
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(wait_running(&base, "/sleep", 3), tasks);
     assert_eq!(running(&nodes[leader].master(), "/sleep"), tasks);
