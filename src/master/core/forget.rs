@@ -67,8 +67,6 @@ impl Master {
     /// Forgets the agents that the registry has forgotten, and their tasks.
     pub(super) fn agents_forgotten(&mut self, ids: &[AgentId]) {
         let forgotten = self.agents.forget(ids);
-        for framework in self.frameworks.values_mut() {
-            framework.unreachable.retain(|_, task| !forgotten.contains(&task.agent_id));
-        }
+        self.frameworks.forget_unreachable_tasks(|agent_id| forgotten.contains(agent_id));
     }
 }

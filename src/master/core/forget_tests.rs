@@ -78,6 +78,26 @@ fn the_tasks_of_a_forgotten_agent_go_with_it() {
 }
 
 #[test]
+fn a_task_is_no_longer_unreachable_when_its_agent_returns_without_it() {
+    let mut script = Script::on(registry(VERSION, []), 0);
+    let agent_ids = [script.agent(1, "a"), script.agent(2, "b")];
+    let effects = script.subscribe(1, framework_info(60.0));
+    for offer in offers(&effects, 1) {
+        let id = FrameworkId::new(&offer.framework_id.value);
+        script.launch(1, &id, &offer, &format!("on-{}", offer.hostname));
+    }
+    let unreachable = |script: &mut Script| -> Vec<serde_json::Value> {
+        let state: serde_json::Value = serde_json::from_str(&script.master.legacy_state()).expect("JSON");
+        let tasks = state["frameworks"][0]["unreachable_tasks"].as_array().expect("a list");
+        tasks.iter().map(|task| task["id"].clone()).collect()
+    };
+    script.pass(120);
+    assert_eq!(unreachable(&mut script), ["on-a", "on-b"]);
+    script.reregister(3, "a", &agent_ids[0], Vec::new());
+    assert_eq!(unreachable(&mut script), ["on-b"]);
+}
+
+#[test]
 fn a_framework_remembers_a_bounded_number_of_unreachable_tasks() {
     let mut script = Script::new();
     let effects = script.subscribe(1, framework_info(60.0));

@@ -107,6 +107,17 @@ impl Frameworks {
         self.active.values_mut()
     }
 
+    /// Forgets the unreachable tasks of some agents. Other frameworks stay shared with the snapshots.
+    pub(super) fn forget_unreachable_tasks(&mut self, is_chosen: impl Fn(&AgentId) -> bool) {
+        let has_any =
+            |framework: &Framework| framework.unreachable.values().any(|task| is_chosen(&task.agent_id));
+        let ids: Vec<_> = self.iter().filter(|(_, one)| has_any(one)).map(|(id, _)| id.clone()).collect();
+        for id in ids {
+            let Some(framework) = self.get_mut(&id) else { continue };
+            framework.unreachable.retain(|_, task| !is_chosen(&task.agent_id));
+        }
+    }
+
     pub(super) fn insert(&mut self, id: FrameworkId, framework: Framework) {
         self.active.insert(id, framework);
     }

@@ -62,6 +62,10 @@ impl Master {
                 effects.push(self.tell_kill(link, framework_id, task_id, None));
             }
         }
+        if was_lost {
+            // What remains is unknown to the agent, and so no longer unreachable.
+            self.frameworks.forget_unreachable_tasks(|agent_id| agent_id == id);
+        }
         self.remove_ended_duplicates(id, &reported, now);
         self.kill_duplicates(id, link, effects);
         self.ask_for_missing(id, link, &reported, effects);
