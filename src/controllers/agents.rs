@@ -81,6 +81,11 @@ impl Nodes {
         self.agents.get(agent_id)
     }
 
+    /// Whether the cluster has this agent, and it answers.
+    pub fn is_reachable(&self, agent_id: &str) -> bool {
+        self.get(agent_id).is_some_and(|agent| agent.is_reachable)
+    }
+
     /// Whether the agent of a machine was removed from the cluster.
     pub(crate) fn has_left(&self, machine: &Machine) -> bool {
         self.get(&machine.agent_id).is_none()

@@ -327,7 +327,8 @@ impl View {
             .filter(|copy| self.is_reachable(&self.keeper(&copy.machine, role.as_ref()).agent_id));
         let newest = usable.max_by_key(|copy| copy.stamp.as_ref().map(|stamp| stamp.generation));
         let choice = newest.map(|copy| {
-            format!("`mesita volume use {name} {}` returns to the old copy {copy}; ", copy.label())
+            let kind = if copy.id().is_some() { "the old copy " } else { "" };
+            format!("`mesita volume use {name} {}` returns to {kind}{copy}; ", copy.label())
         });
         let replica = self.apps_with_volume(name).find(|id| self.replicas(id).len() > 1);
         let choice =

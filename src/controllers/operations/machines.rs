@@ -100,7 +100,7 @@ impl View {
     }
 
     pub(super) fn is_reachable(&self, agent_id: &str) -> bool {
-        self.nodes().get(agent_id).is_some_and(|agent| agent.is_reachable)
+        self.nodes().is_reachable(agent_id)
     }
 
     pub(crate) fn loads(&self) -> Loads {

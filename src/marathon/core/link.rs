@@ -220,13 +220,9 @@ impl Services {
     /// knows, so a task whose launch was lost would seem to wait for its machine.
     pub(super) fn reconcile_returned(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.link.reconcile_returned_at.take_if(|at| *at <= now.mono).is_some() {
-            let has_returned = |status: &InstanceStatus| self.is_agent_reachable(&status.instance);
+            let has_returned = |status: &InstanceStatus| self.nodes.is_reachable(&status.instance.agent_id);
             self.reconcile(|status| status.unreachable.is_some() && has_returned(status), effects);
         }
-    }
-
-    pub(super) fn is_agent_reachable(&self, instance: &Instance) -> bool {
-        self.nodes.get(&instance.agent_id).is_some_and(|agent| agent.is_reachable)
     }
 
     /// Asks the master about some of the tasks that are not over. Returns whether there are any.

@@ -73,7 +73,7 @@ impl Services {
             expunge_at: limits.map(|(_, expunge)| at(expunge)),
             inactive: false,
         });
-        if self.is_agent_reachable(instance) {
+        if self.nodes.is_reachable(&instance.agent_id) {
             self.link.note_doubtful_loss(now.mono);
         }
         true

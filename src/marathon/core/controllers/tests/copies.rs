@@ -694,6 +694,33 @@ fn the_copy_of_a_cancelled_move_is_forgotten_only_when_it_can_no_longer_arrive()
 }
 
 #[test]
+fn a_survey_from_before_the_end_of_a_clean_up_does_not_show_that_no_copy_has_arrived() {
+    let mut disks = Disks::with_database();
+    let copy = stall_in_last_step(&mut disks);
+    disks.nodes.ask(&OperationRequest::Cancel(1)).expect("it is not too late");
+    disks.nodes.script.commit();
+    let take_order = |disks: &mut Disks, is_wanted: fn(&Step) -> bool| {
+        let effects = &mut disks.nodes.script.effects;
+        let found = effects
+            .iter()
+            .rposition(|one| matches!(one, Effect::OrderVolumes { order, .. } if is_wanted(&order.step)));
+        let Some(Effect::OrderVolumes { round, order }) = found.map(|at| effects.remove(at)) else {
+            panic!("no such order in {effects:?}")
+        };
+        Input::OrderAnswered { round, state: disks.carry_out(&order, round) }
+    };
+    // `b` looks for copies before the late one arrives, but its answer is slower than that to the clean-up.
+    let survey = take_order(&mut disks, |step| matches!(step, Step::Survey(_)));
+    disks.copies.insert("b".to_owned(), vec![copy]);
+    let clean_up = take_order(&mut disks, |step| matches!(step, Step::Discard));
+    for answer in [clean_up, survey] {
+        disks.nodes.script.handle(answer);
+        disks.nodes.script.commit();
+    }
+    assert_eq!(disks.states(), "a current, b replaced");
+}
+
+#[test]
 fn a_service_that_does_not_stop_ends_the_transfer() {
     let mut disks = Disks::with_database();
     disks.nodes.begin(move_to("node-b")).expect("begun");
