@@ -1,24 +1,18 @@
-//! Measures how long a test needs to start a cluster, and how much virtual time the simulator covers in a second.
+//! Measures how long a test needs to start a cluster.
 //!
 //! `scripts/bench.sh` runs it. This is not a test.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
-use std::time::Duration;
-
 use mesita::Cluster;
-use mesita_sim::{Options, run};
 
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
-use support::process::own_cpu_time;
 use support::{header, median, now, row};
 
 /// Starts of each kind of cluster.
 const STARTS: usize = 20;
-/// Simulated clusters, and how long each has faults.
-const WORLDS: (u64, Duration) = (100, Duration::from_secs(60));
 
 /// Measures the start and end of a runtime like that of a cluster. A cluster cannot start faster than this.
 fn runtimes() -> f64 {
@@ -67,21 +61,4 @@ fn main() {
             );
         }
     }
-    let (worlds, duration) = WORLDS;
-    let before = own_cpu_time();
-    let mut steps = 0;
-    for seed in 0..worlds {
-        let options = Options { duration, ..Options::default() };
-        steps += run(seed, &options).unwrap().steps;
-    }
-    let used = (own_cpu_time() - before).as_secs_f64();
-    let count = u32::try_from(steps).unwrap();
-    let hours = duration.as_secs_f64() * f64::from(u32::try_from(worlds).unwrap()) / 3_600.0;
-    row(
-        &format!("{worlds} simulated clusters under faults for {} s each", duration.as_secs()),
-        "one CPU second",
-        &format!("{:.0} events/s", f64::from(count) / used),
-        &format!("{:.2} simulated hours per CPU second", hours / used),
-        "",
-    );
 }
