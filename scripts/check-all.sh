@@ -29,7 +29,7 @@ unset STAGES ROUNDS ROWS COMPOSE MESITA_PREVIOUS MESITA_BUG MESITA_WITHOUT_E2E
 # The source.
 check ci 'root docker' .ci/run
 check readme 'root docker curl' scripts/check-readme.sh
-check bench-lints '' 'cargo clippy --locked --benches'
+check bench-lints '' "cargo clippy --locked --keep-going --bench '*'"
 check rustdoc '' 'cargo doc --no-deps --locked'
 check feature-none '' 'cargo test --locked --manifest-path examples/batch/Cargo.toml --target-dir target'
 for feature in compose dns docker tls; do
@@ -37,7 +37,7 @@ for feature in compose dns docker tls; do
 done
 check portable-targets micromamba 'scripts/check-portable.sh targets'
 check portable-fallback lsof 'scripts/check-portable.sh fallback'
-check crates '' 'cargo package --workspace --locked --exclude=mesita-{sim,testing,test-attribute,features}'
+check crates '' scripts/check-crates.sh
 
 # The tests, at greater length and in other settings.
 e2e='MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 cargo test --locked --test e2e --'
