@@ -21,6 +21,8 @@ cp "${MESITA:-target/release/mesita}" "$program"
 east=(east1 east2 east3) west=(west1 west2 west3)
 # The host on which commands run.
 desk=east1
+# The seconds of the slowest request during the migration.
+pause=
 # shellcheck source=scripts/hosts.sh
 . scripts/hosts.sh
 trap cleanup EXIT

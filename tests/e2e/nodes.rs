@@ -48,7 +48,7 @@ impl Node {
     }
 
     /// Starts a node that has ended again, with other addresses and the timeout of [`PATIENT`].
-    fn restart(&mut self, arguments: &[&str]) {
+    fn restart_patient(&mut self, arguments: &[&str]) {
         let again = Self::of(&self.data, command(&self.data, arguments).envs(PATIENT));
         // Dropping the old one would end the tasks.
         std::mem::forget(std::mem::replace(self, again));
@@ -192,7 +192,7 @@ fn whichever_node_is_killed_the_cluster_goes_on() {
         });
         assert!(String::from_utf8_lossy(&scaled).contains("deploymentId"));
         // The node restarts with the same identity and other addresses. Its tasks have outlived it.
-        nodes[leader].restart(&[]);
+        nodes[leader].restart_patient(&[]);
         wait_leader(&nodes, &[0, 1, 2]);
         let more = wait_running(&nodes[leader].master(), "/sleep", wanted);
         let failure =
@@ -213,10 +213,10 @@ fn all_started_again_at_other_addresses_find_each_other_through_one() {
         node.kill();
     }
     // Port 0 gives each node a new address, so the recorded addresses are all outdated.
-    nodes[0].restart(&[]);
+    nodes[0].restart_patient(&[]);
     let peer = nodes[0].peer();
     for node in &mut nodes[1..] {
-        node.restart(&["--join", &peer]);
+        node.restart_patient(&["--join", &peer]);
     }
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(wait_running(&nodes[2].master(), "/sleep", 3), tasks);
@@ -269,7 +269,7 @@ fn a_planned_stop_hands_the_leadership_over_and_leaves_tasks_running() {
     let ended = nodes[leader].child.wait().expect("it ends");
     assert_eq!(ended.code(), Some(0));
     wait_leader(&nodes, &others);
-    nodes[leader].restart(&[]);
+    nodes[leader].restart_patient(&[]);
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(wait_running(&base, "/sleep", 3), tasks);
     assert_eq!(running(&nodes[leader].master(), "/sleep"), tasks);
