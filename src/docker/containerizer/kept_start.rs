@@ -104,11 +104,12 @@ impl KeptStart<'_> {
         // The engine or its user may have started the container. Then the task adopts it.
         let is_stopped = !is_running(&found) || restart == RestartOutcome::Failed;
         if is_stopped {
-            // Podman does not report the address of a stopped container, so the replacement of a network loses it.
-            if !is_new && has_addresses(&plan) && is_podman().await? {
-                Box::pin(reconnect(client, &id, &plan)).await.map_err(refused)?;
-            }
             Box::pin(self.task.run_pre_start(&plan, &id, permit)).await?;
+        }
+        let _networks = shared.networks.delay_replacements().await;
+        // Podman does not report the address of a stopped container, so the replacement of a network loses it.
+        if is_stopped && has_addresses(&plan) && is_podman().await? {
+            Box::pin(reconnect(client, &id, &plan)).await.map_err(refused)?;
         }
         permit.check()?;
         Box::pin(self.start(&id, plan, is_stopped)).await.map(Ok).map_err(refused)

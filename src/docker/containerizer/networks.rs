@@ -31,6 +31,7 @@ use mesita_base::backoff::Backoff;
 use mesita_base::clock::SystemClock;
 use mesita_base::id::FrameworkId;
 use mesita_base::time::{Clock, Mono};
+use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::task::JoinSet;
 
 use super::addresses::{AddressBook, holder_of};
@@ -102,6 +103,9 @@ pub(super) struct Networks {
     usage: Arc<Usage>,
     /// The task that removes unused networks.
     sweeper: Mutex<JoinSet<()>>,
+    /// Keeps starts and replacements apart. A replacement disconnects containers, and knows the addresses only of those
+    /// that ran when it began.
+    replacements: Arc<RwLock<()>>,
 }
 
 struct Usage {
@@ -256,7 +260,18 @@ impl Entry {
 impl Networks {
     pub(super) fn new(owner: DataOwner, run_id: Option<String>) -> Self {
         let usage = Usage { clock: SystemClock::new(), networks: Mutex::default() };
-        Self { owner, run_id, usage: Arc::new(usage), sweeper: Mutex::default() }
+        Self {
+            owner,
+            run_id,
+            usage: Arc::new(usage),
+            sweeper: Mutex::default(),
+            replacements: Arc::default(),
+        }
+    }
+
+    /// Waits for the end of replacements, and delays further ones until the value is dropped.
+    pub(super) async fn delay_replacements(&self) -> RwLockReadGuard<'_, ()> {
+        self.replacements.read().await
     }
 
     /// Finds or creates a network for a container. Returns its name in the engine.
@@ -414,7 +429,7 @@ impl Networks {
     ) -> Result<(), String> {
         tracing::info!(network = %new.name, "replacing a network whose settings have changed");
         let earlier = Key::of(&old);
-        subnets::replace(client, old, new).await?;
+        subnets::replace(client, old, new, Arc::clone(&self.replacements).write_owned().await).await?;
         let Some(earlier) = earlier else { return Ok(()) };
         self.usage.set_name(&earlier, None);
         let mut networks = self.usage.networks();

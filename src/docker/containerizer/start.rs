@@ -209,6 +209,7 @@ impl TaskContext<'_> {
             if std::mem::take(&mut is_first_attempt) {
                 Box::pin(self.run_pre_start(&plan, name, permit)).await?;
             }
+            let networks = shared.networks.delay_replacements().await;
             permit.check()?;
             // Attach before the start, so that no output is missed.
             let attached = logs::attach(client, name, true, plan.body.tty == Some(true)).await;
@@ -216,6 +217,7 @@ impl TaskContext<'_> {
                 Ok(found) => return Ok((found, attached)),
                 Err(problem) => problem,
             };
+            drop(networks);
             let Some(delay) = delays.next().filter(|_| is_address_taken(&problem)) else {
                 return Err(refused(problem));
             };

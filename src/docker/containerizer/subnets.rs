@@ -10,6 +10,7 @@ use bollard::models::{
 };
 use ipnet::IpNet;
 use mesita_api::task_labels::NetworkSettings;
+use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::networks::{BRIDGE_NAME, remove};
 use crate::engine::{ReadContainers as _, all_containers, explain, if_present, is_absent, is_podman};
@@ -136,10 +137,16 @@ pub(super) fn ipam(settings: &NetworkSettings) -> Option<Ipam> {
 ///
 /// # Errors
 /// The engine refuses the new network. Then the containers are in a network with the old settings again.
-pub(super) async fn replace(client: &Docker, old: Network, new: NetworkCreateRequest) -> Result<(), String> {
+pub(super) async fn replace(
+    client: &Docker,
+    old: Network,
+    new: NetworkCreateRequest,
+    turn: OwnedRwLockWriteGuard<()>,
+) -> Result<(), String> {
     let client = client.clone();
     // A separate task connects the containers again even if the launch is cancelled.
     let replacing = tokio::spawn(async move {
+        let _turn = turn;
         let name = new.name.clone();
         let members = members(&client, &name).await?;
         let mut outcome = vacate(&client, &name, &members).await;
