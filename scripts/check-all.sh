@@ -44,7 +44,7 @@ e2e='MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 cargo test --locked --test e2
 check leaks '' 'MESITA_CLUSTERS=500 cargo test --locked --test leaks'
 check kills 'root docker' "MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 $e2e --nocapture kills::"
 check mixed 'root docker' 'previous=$(scripts/previous.sh); MESITA_PREVIOUS=$previous MESITA_REQUIRE_PREVIOUS=1 '"$e2e mixed::"
-check engines 'root variable=MESITA_ENGINES' 'for engine in $MESITA_ENGINES; do DOCKER_HOST=$engine '"$e2e ownership:: addresses::; done"
+check engines 'root variable=MESITA_ENGINES' 'for engine in $MESITA_ENGINES; do DOCKER_HOST=$engine '"$e2e ownership:: addresses:: kept_containers:: compose_commands:: project_commands::; done"
 check chaos 'root ip nft' scripts/chaos.sh
 
 # The program on one machine.

@@ -1,7 +1,5 @@
 //! A compose project as a resource of the cluster, with and without a command that waits for it.
 
-use std::process::Stdio;
-
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
@@ -20,8 +18,7 @@ fn the_cluster_finishes_an_up_that_was_killed() {
     let job = shop.service("trap 'exit 0' USR1; echo ready; sleep 1000 & wait", json!({}));
     let after = json!({ "depends_on": { "job": { "condition": "service_completed_successfully" } } });
     shop.save(&json!({ "services": { "job": job, "web": shop.service(SLEEP, after) } }));
-    let mut up =
-        shop.command(&["compose", "up", "-d"]).stderr(Stdio::null()).spawn().expect("the program runs");
+    let mut up = shop.command(&["compose", "up", "-d"]).spawn().expect("the program runs");
     let job = format!("/containers/{}-job-1", shop.name);
     wait_for("the job", || {
         engine("GET", &format!("{job}/logs?stdout=1"), b"").1.to_string().contains("ready").then_some(())

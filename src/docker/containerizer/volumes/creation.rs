@@ -9,10 +9,11 @@ use mesita_api::task_labels::PROJECT;
 use super::remove_one;
 use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
-use crate::engine::{all_containers, explain, if_applicable};
+use crate::engine::{all_containers, explain, if_applicable, is_podman};
 
-/// Creates the volumes of a container that have options. Replaces a volume of its project that has other options, holds no
-/// data itself, and is not in use. Returns the paths in the container whose volumes keep their earlier options.
+/// Creates the volumes of a container that have options, and on Podman all of its project. Replaces a volume of its project
+/// that has other options, holds no data itself, and is not in use. Returns the paths in the container whose volumes keep
+/// their earlier options.
 ///
 /// # Errors
 /// The engine does not answer, or refuses the options.
@@ -53,8 +54,8 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
         }
         None => {}
     }
-    if !wanted.are_default() {
-        // Podman ignores the options in the description of a container.
+    // Podman ignores the options and labels in the description of a container. Only its labels tie a volume to its project.
+    if !wanted.are_default() || is_podman().await? {
         let request = VolumeCreateRequest {
             name: Some(name.clone()),
             driver: wanted.driver,
