@@ -58,6 +58,10 @@ impl KillCause {
     pub(super) fn is_drain(self) -> bool {
         matches!(self, Self::Draining | Self::MarkedGone)
     }
+
+    fn allows_grace(self) -> bool {
+        self.is_drain() || matches!(self, Self::Requested | Self::Unhealthy | Self::FrameworkShutdown)
+    }
 }
 
 /// A kill that has begun.
@@ -250,11 +254,13 @@ impl Container {
         }
     }
 
-    /// Continues a kill from before a restart of the agent. Returns whether there was one.
-    pub(super) fn resume_kill(&mut self, now: Now) -> bool {
-        let recorded = self.recorded_times.kill;
-        self.killing = recorded
-            .map(|(cause, by)| Killing { sigkill_at: Some(now.mono.after(by.since(now.wall))), cause });
+    /// Continues a kill from before a restart of the agent. Returns whether there was one. If its cause allows a grace
+    /// period, at least `grace` is left.
+    pub(super) fn resume_kill(&mut self, grace: Duration, now: Now) -> bool {
+        self.killing = self.recorded_times.kill.map(|(cause, by)| {
+            let least = if cause.allows_grace() { grace } else { Duration::ZERO };
+            Killing { sigkill_at: Some(now.mono.after(by.since(now.wall).max(least))), cause }
+        });
         self.killing.is_some()
     }
 

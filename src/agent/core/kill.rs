@@ -14,6 +14,7 @@ use mesita_base::time::Now;
 
 use super::container::{Kind, LaunchSpec, Signal};
 use super::containers::{Container, KillCause, Owner};
+use super::custom_executors::shutdown_grace;
 use super::executors::Executor;
 use super::io::Effect;
 use super::state::Agent;
@@ -129,6 +130,19 @@ impl Agent {
         for (id, grace) in others.collect::<Vec<_>>() {
             self.kill_container(&id, cause, grace, now);
         }
+    }
+
+    /// Continues a kill from before a restart of the agent, if there was one. The crash may have come before SIGTERM, so the
+    /// grace period begins again. The master repeats a kill that has asked for a shorter one.
+    pub(super) fn continue_kill(&mut self, id: &ContainerId, now: Now) -> bool {
+        let Some(container) = self.containers.get(id) else { return false };
+        let own = match container.owner() {
+            Owner::Task(key) => self.tasks.get(key).and_then(|task| grace_in(task.info.kill_policy)),
+            Owner::Executor(key) => self.executors.get(key).map(|executor| shutdown_grace(executor.info())),
+            Owner::Operator(_) => Some(Duration::ZERO),
+        };
+        let grace = own.unwrap_or_else(|| default_grace(container.spec()));
+        self.containers.get_mut(id).is_some_and(|container| container.resume_kill(grace, now))
     }
 
     /// Asks a running container to end.

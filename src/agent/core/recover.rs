@@ -227,7 +227,7 @@ impl Agent {
                     continue;
                 }
                 Some(SurvivorState::Ended { exit, out_of_memory, .. }) => {
-                    container.resume_kill(now);
+                    container.resume_kill(Duration::ZERO, now);
                     Some(container.exit(exit, out_of_memory))
                 }
                 None => None,
@@ -283,8 +283,8 @@ impl Agent {
 
     /// Continues with a container that still runs.
     fn resume(&mut self, id: &ContainerId, started: Started, now: Now) {
+        let is_killed = self.continue_kill(id, now);
         let Some(container) = self.containers.get_mut(id) else { return };
-        let is_killed = container.resume_kill(now);
         match container.owner().clone() {
             // No status update was written before the crash, so the scheduler does not know that the task started.
             Owner::Task(key) if self.tasks.get(&key).is_none_or(|task| task.updates.last().is_none()) => {

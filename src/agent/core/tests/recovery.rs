@@ -218,14 +218,16 @@ fn the_checkpoint_of_a_command_task_keeps_its_format() {
     let keys: Vec<String> = env.durable.keys().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
     assert_eq!(keys, ["agent", "framework/F", "task/F\nt"]);
     assert_eq!(env.durable.get(&b"task/F\nt"[..]), Some(&parts.concat()));
-    // A kill on request that began a second ago, with a grace period of three seconds.
-    let times = [env.now.wall.nanos() - 1_000_000_000, env.now.wall.nanos() + 2_000_000_000];
+    // A kill on request that began a second ago, with a grace period of ten seconds.
+    let times = [env.now.wall.nanos() - 1_000_000_000, env.now.wall.nanos() + 9_000_000_000];
     let record = [vec![1, 1], times.map(i64::to_be_bytes).concat()].concat();
     env.durable.insert(b"run/F\nt".to_vec(), record);
     let known = env.restart(0, |_| Some(SurvivorState::Running(started())));
     assert_eq!(known, [spec]);
     env.signal(Signal::Term);
-    env.wait(Duration::from_secs(2));
+    env.wait(Duration::from_secs(8));
+    env.no_effects();
+    env.wait(Duration::from_secs(1));
     env.signal(Signal::Kill);
 }
 

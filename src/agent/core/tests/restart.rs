@@ -241,12 +241,45 @@ fn a_restart_continues_a_kill() {
     env.second += 1;
     env.restart(SurvivorState::Running(started()));
     assert_eq!(env.signals(), [Signal::Term], "the first signal may have been lost");
-    assert_eq!(env.agent.next_deadline(), Some(Mono::from_start(Duration::from_secs(1_003))));
-    env.pass(2);
-    assert_eq!(env.signals(), [Signal::Term, Signal::Kill], "the grace period continues");
+    assert_eq!(env.agent.next_deadline(), Some(Mono::from_start(Duration::from_secs(1_004))));
+    env.pass(3);
+    assert_eq!(env.signals(), [Signal::Term, Signal::Kill]);
     // After a kill, the state is TASK_KILLED whatever the exit status.
     env.restart(SurvivorState::Ended { exit: Exit::Code(0), at: Timestamp::default(), out_of_memory: false });
     assert_eq!(env.drain(), [State::TaskKilled]);
+}
+
+fn with_grace(seconds: i64) -> v1::TaskInfo {
+    let grace_period = Some(v1::DurationInfo { nanoseconds: seconds * 1_000_000_000 });
+    v1::TaskInfo { kill_policy: Some(v1::KillPolicy { grace_period }), ..task() }
+}
+
+#[test]
+fn a_task_gets_its_grace_period_although_that_has_passed_while_its_agent_was_down() {
+    for (task, grace) in [(task(), 3), (with_grace(8), 8)] {
+        let mut env = Env::new();
+        env.running(task);
+        env.kill(None);
+        // The agent crashes before it has sent the signal.
+        env.done.clear();
+        env.second += 60;
+        env.restart(SurvivorState::Running(started()));
+        env.pass(grace - 1);
+        assert_eq!(env.signals(), [Signal::Term]);
+        env.pass(1);
+        assert_eq!(env.signals(), [Signal::Term, Signal::Kill]);
+    }
+}
+
+#[test]
+fn a_restart_gives_no_grace_period_to_a_task_that_is_over_its_time() {
+    let mut env = Env::new();
+    let limit = Some(v1::DurationInfo { nanoseconds: 1_000_000_000 });
+    env.running(v1::TaskInfo { max_completion_time: limit, ..with_grace(8) });
+    env.pass(1);
+    env.done.clear();
+    env.restart(SurvivorState::Running(started()));
+    assert_eq!(env.signals(), [Signal::Term, Signal::Kill]);
 }
 
 #[test]
