@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use mesita::api::archives::ArchiveId;
 use mesita::api::discovery::DirectoryChange;
-use mesita::api::node_health::DiskStatus;
+use mesita::api::node_health::NodeReport;
 use mesita::base::clock::SystemClock;
 use mesita::base::id::NodeId;
 use mesita::base::time::{Clock, Timestamp};
@@ -67,7 +67,7 @@ impl PeerHandler for ConsensusOnly {
 
     async fn next_leader(&self, _other_than: &str) {}
 
-    fn report(&self, _node_id: NodeId, _disk: Option<DiskStatus>, _certificate_end: Option<Timestamp>) {}
+    fn report(&self, _node_id: NodeId, _report: NodeReport, _certificate_end: Option<Timestamp>) {}
 
     async fn directory(&self, _peer: PeerName) -> Result<mpsc::Receiver<Vec<DirectoryChange>>, PeerRefusal> {
         closed()
