@@ -79,7 +79,7 @@ launch_node() {
 # start_node HOST ARGUMENTS…: launches a node with a master, and waits for that.
 start_node() {
     launch_node "$@"
-    wait_until "the node of $1" on "$1" "$program" cluster status
+    (wait_until "the node of $1" on "$1" "$program" cluster status) || { tail "$work/$1/node.log" >&2; exit 1; }
 }
 
 # Starts SeaweedFS in the namespace `client`, on port 8333, with the bucket `backups` and the login key:secret.
@@ -93,7 +93,8 @@ start_store() {
         --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --request PUT "http://${address[client]}:8333/backups"
 }
 
-has_ended() { [ ! -e "/proc/$1" ] || grep -q '^State:.Z' "/proc/$1/status"; }
+# A process is a zombie as soon as its first thread has ended. Others may still wait for the disk, and keep its locks.
+has_ended() { [ ! -e "/proc/$1" ] || [ "$(grep -cE '^(State:.Z|Threads:.1$)' "/proc/$1/status")" -eq 2 ]; }
 
 stop_node() {
     local pid
