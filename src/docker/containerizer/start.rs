@@ -280,6 +280,7 @@ pub(super) async fn create(
         body.networking_config =
             Some(NetworkingConfig { endpoints_config: Some(first.into_iter().collect()) });
     }
+    Box::pin(creation::apply_labels(client, &host)).await?;
     body.host_config = Some(host);
     let options =
         CreateContainerOptionsBuilder::new().name(name).platform(&platform.unwrap_or_default()).build();

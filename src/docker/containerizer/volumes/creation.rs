@@ -1,9 +1,9 @@
-//! Gives the named volumes of a new container the driver and the options of their definitions, if that loses no data.
+//! Gives the named volumes of a new container the driver, the options and the labels of their definitions, if that loses no data.
 
 use std::collections::HashMap;
 
 use bollard::Docker;
-use bollard::models::{HostConfig, Mount, VolumeCreateRequest};
+use bollard::models::{HostConfig, Mount, MountVolumeOptions, VolumeCreateRequest};
 use mesita_api::task_labels::PROJECT;
 
 use super::remove_one;
@@ -11,9 +11,8 @@ use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
 use crate::engine::{all_containers, explain, if_applicable, is_podman};
 
-/// Creates the volumes of a container that have options, and on Podman all of its project. Replaces a volume of its project
-/// that has other options, holds no data itself, and is not in use. Returns the paths in the container whose volumes keep
-/// their earlier options.
+/// Creates the volumes of a container that have options. Replaces a volume of its project that has other options, holds no
+/// data itself, and is not in use. Returns the paths in the container whose volumes keep their earlier options.
 ///
 /// # Errors
 /// The engine does not answer, or refuses the options.
@@ -32,8 +31,7 @@ pub(in crate::containerizer) async fn apply_options(
 
 async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, String> {
     let (Some(name), Some(definition)) = (&mount.source, &mount.volume_options) else { return Ok(true) };
-    let config = definition.driver_config.clone().unwrap_or_default();
-    let wanted = VolumeSettings::new(config.name, config.options.unwrap_or_default());
+    let wanted = settings_of(definition);
     let project = definition.labels.as_ref().and_then(|labels| labels.get(PROJECT));
     if wanted.are_default() && project.is_none() {
         // The task only names a volume, such as an external one.
@@ -54,19 +52,49 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
         }
         None => {}
     }
-    // Podman ignores the options and labels in the description of a container. Only its labels tie a volume to its project.
-    if !wanted.are_default() || is_podman().await? {
-        let request = VolumeCreateRequest {
-            name: Some(name.clone()),
-            driver: wanted.driver,
-            driver_opts: Some(HashMap::from_iter(wanted.options)),
-            labels: definition.labels.clone(),
-            ..VolumeCreateRequest::default()
-        };
-        let created = client.create_volume(request).await;
-        created.map_err(|error| format!("the volume {name} cannot be created: {}", explain(&error)))?;
+    if !wanted.are_default() {
+        // Podman ignores the options in the description of a container.
+        create(client, name, wanted, definition.labels.clone()).await?;
     }
     Ok(true)
+}
+
+/// On Podman, creates the missing volumes of a container that have labels. It ignores those in the description of a container,
+/// and only they tie a volume to its project.
+///
+/// # Errors
+/// The engine refuses, or does not answer.
+pub(in crate::containerizer) async fn apply_labels(client: &Docker, host: &HostConfig) -> Result<(), String> {
+    for mount in host.mounts.iter().flatten() {
+        let (Some(name), Some(definition)) = (&mount.source, &mount.volume_options) else { continue };
+        let has_labels = definition.labels.as_ref().is_some_and(|labels| !labels.is_empty());
+        if has_labels && is_podman().await? && ExistingVolume::find(client, name).await?.is_none() {
+            create(client, name, settings_of(definition), definition.labels.clone()).await?;
+        }
+    }
+    Ok(())
+}
+
+fn settings_of(definition: &MountVolumeOptions) -> VolumeSettings {
+    let config = definition.driver_config.clone().unwrap_or_default();
+    VolumeSettings::new(config.name, config.options.unwrap_or_default())
+}
+
+async fn create(
+    client: &Docker,
+    name: &str,
+    settings: VolumeSettings,
+    labels: Option<HashMap<String, String>>,
+) -> Result<(), String> {
+    let request = VolumeCreateRequest {
+        name: Some(name.to_owned()),
+        driver: settings.driver,
+        driver_opts: Some(HashMap::from_iter(settings.options)),
+        labels,
+        ..VolumeCreateRequest::default()
+    };
+    let created = client.create_volume(request).await;
+    created.map(drop).map_err(|error| format!("the volume {name} cannot be created: {}", explain(&error)))
 }
 
 /// Removes a volume, and before it the containers that only remain from ended tasks.
