@@ -85,6 +85,14 @@ fn a_fixed_address_and_a_subnet_survive_changes_of_their_service_and_their_netwo
     folder.says(&["compose", "start", "web"]);
     assert_eq!(addresses(&folder, "web"), BTreeSet::from([fixed.clone()]));
     reaches(&folder, "front", "web");
+
+    // The services now have different settings of the network, so each replaces it while the other one starts.
+    for _ in 0..4 {
+        folder.says(&["compose", "stop", "--timeout", "0"]);
+        folder.says(&["compose", "restart"]);
+        assert_eq!(addresses(&folder, "web"), BTreeSet::from([fixed.clone()]));
+        reaches(&folder, "front", "web");
+    }
 }
 
 #[test]

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use super::container_plan::{ContainerPlan, name_of};
 use super::containers::{Shared, TaskContext, is_running};
-use super::networks::NetworkUse;
+use super::network_usage::NetworkUse;
 use super::{holder_image, labels, start};
 use crate::engine::{ReadContainers as _, explain, if_present};
 

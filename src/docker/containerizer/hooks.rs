@@ -9,7 +9,7 @@
 //! stopping; the next removal of its service reports it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::Docker;
@@ -29,6 +29,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::commands::ContainerCommands;
 use super::container_plan::{ContainerPlan, name_of};
 use super::containers::{Running, Shared, TaskContext};
+use super::lock_table::LockTable;
 use super::start_permit::StartPermit;
 use super::{labels, logs, start};
 use crate::engine::{RegistryLogins, find_image, pull_for};
@@ -41,7 +42,7 @@ const PRE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// What an agent remembers about the hooks of its services.
 #[derive(Default)]
 pub(super) struct HookState {
-    turns: Mutex<BTreeMap<ProjectService, Weak<tokio::sync::Mutex<()>>>>,
+    turns: LockTable<ProjectService, tokio::sync::Mutex<()>>,
     /// The last failure of a `pre_stop` hook of each service, until the service starts again or is removed.
     failures: Mutex<BTreeMap<ProjectService, String>>,
 }
@@ -63,14 +64,7 @@ impl HookState {
         if service.hooks.pre_start.is_empty() {
             return Ok(None);
         }
-        let turn = {
-            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-            turns.retain(|_, turn| turn.strong_count() > 0);
-            let turn = turns.get(&service.own).and_then(Weak::upgrade).unwrap_or_default();
-            turns.insert(service.own.clone(), Arc::downgrade(&turn));
-            turn
-        };
-        permit.wait_for(turn.lock_owned()).await.map(Some)
+        permit.wait_for(self.turns.get(service.own.clone()).lock_owned()).await.map(Some)
     }
 
     /// The failures of the `pre_stop` hooks of services that are removed.

@@ -47,3 +47,17 @@ pub(super) async fn describe(
     }
     format!("{failed}: its subnet {subnet} overlaps with that of {}. Choose another one", names.join(", "))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_the_engine() {
+        let out = "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network";
+        assert!(is_out_of_addresses(out));
+        assert!(is_out_of_addresses("all predefined address pools have been fully subnetted"));
+        let overlaps = "Pool overlaps with other one on this address space";
+        assert!(!is_out_of_addresses(overlaps) && may_be_created_by_another(overlaps));
+    }
+}

@@ -15,31 +15,25 @@
 //! same subnet, the new one replaces the old one with all its containers (`subnets::replace`). It always does so
 //! for containers that outlive their tasks (`project_networks`).
 
-use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bollard::models::{ContainerInspectResponse, Network, NetworkCreateRequest};
+use bollard::models::{Network, NetworkCreateRequest};
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 use mesita_agent::containerizer::Leftovers;
 use mesita_agent::core::container::LaunchSpec;
-use mesita_api::kept_container::compose_labels::CONFIG_HASH;
-use mesita_api::network_ranges;
 use mesita_api::task_labels::NetworkSettings;
 use mesita_base::backoff::Backoff;
-use mesita_base::clock::SystemClock;
-use mesita_base::id::FrameworkId;
-use mesita_base::time::{Clock, Mono};
-use tokio::sync::{RwLock, RwLockReadGuard};
+use mesita_base::time::Clock;
+use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::JoinSet;
 
-use super::addresses::{AddressBook, holder_of};
 use super::labels::{self, DataOwner};
 use super::network_errors::{describe, is_out_of_addresses, may_be_created_by_another};
+use super::network_usage::{Key, NetworkUse, Usage};
 use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
-use super::services::describe as engine_network;
 use super::subnets;
 use crate::engine::{EngineError, explain, if_present};
 
@@ -56,39 +50,6 @@ const MAX_SUBNET_PROBES: u32 = 4;
 /// Option of the driver `bridge`: the name of the network device on the host.
 pub(super) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
-/// Identifies a network that agents create.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
-    framework: String,
-    /// The name in the definitions of the apps.
-    name: String,
-    /// Digest of the settings. If they change, new tasks join a new network.
-    settings: String,
-}
-
-impl Key {
-    fn new(framework: &FrameworkId, name: &str, settings: &NetworkSettings) -> Result<Self, String> {
-        let text = serde_json::to_string(settings).map_err(|error| error.to_string())?;
-        Ok(Self { framework: framework.to_string(), name: name.to_owned(), settings: digest(&text) })
-    }
-
-    /// The key of a network in the engine. None if no agent created it.
-    fn of(network: &Network) -> Option<Self> {
-        let label = |name: &str| network.labels.as_ref()?.get(name).cloned();
-        Some(Self {
-            framework: label(labels::FRAMEWORK)?,
-            name: label(labels::NETWORK)?,
-            settings: label(labels::NETWORK_SETTINGS)?,
-        })
-    }
-
-    /// The name in the engine if another network has the plain name.
-    fn other_name(&self) -> String {
-        let suffix = digest(&format!("{} {}", self.framework, self.settings));
-        format!("{}-{}", self.name, &suffix[..8])
-    }
-}
-
 /// A number that follows from a text, as 12 hexadecimal digits (FNV-1a). It stays the same in all versions of mesita.
 pub(super) fn digest(text: &str) -> String {
     let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -103,175 +64,16 @@ pub(super) struct Networks {
     usage: Arc<Usage>,
     /// The task that removes unused networks.
     sweeper: Mutex<JoinSet<()>>,
-    /// Keeps starts and replacements apart. A replacement disconnects containers, and knows the addresses only of those
-    /// that ran when it began.
-    replacements: Arc<RwLock<()>>,
-}
-
-struct Usage {
-    clock: SystemClock,
-    networks: Mutex<BTreeMap<Key, Entry>>,
-}
-
-#[derive(Default)]
-struct Entry {
-    /// The name in the engine. None before the network exists, and after its removal.
-    name: Option<String>,
-    /// Number of containers that need the network.
-    users: usize,
-    unused_since: Mono,
-    /// Held while the network is looked up, created or removed.
-    changing: Arc<tokio::sync::Mutex<()>>,
-    addresses: AddressBook,
-}
-
-/// Keeps a network until the value is dropped.
-pub(super) struct NetworkUse {
-    usage: Arc<Usage>,
-    key: Key,
-    /// The address of the container, if its service keeps it.
-    address: Option<Ipv4Addr>,
-}
-
-impl NetworkUse {
-    /// Chooses the address of a new instance of a compose service. `None` leaves the choice to the engine.
-    ///
-    /// # Errors
-    /// The engine does not describe the network.
-    pub(super) async fn choose_address(
-        &mut self,
-        client: &bollard::Docker,
-        spec: &LaunchSpec,
-        name: &str,
-    ) -> Result<Option<Ipv4Addr>, String> {
-        let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else {
-            return Ok(None);
-        };
-        let found = client.inspect_network(name, None).await.map_err(|error| explain(&error))?;
-        let is_free = found.labels.as_ref().is_some_and(|labels| labels.contains_key(labels::FREE_SUBNET));
-        let is_given = spec.networks.get(&self.key.name).is_some_and(NetworkSettings::has_ipv4_subnet);
-        // Docker refuses a chosen address in other networks.
-        let Some(network) = engine_network(&found).filter(|_| is_free || is_given) else { return Ok(None) };
-        let range = is_free.then(|| network_ranges::of_instances(network.subnet));
-        let mut networks = self.usage.networks();
-        let Some(entry) = networks.get_mut(&self.key) else { return Ok(None) };
-        self.address = entry.addresses.choose(&holder_of(service), network.subnet, range, &network.taken);
-        self.address.inspect(|address| entry.addresses.hold(&holder_of(service), *address));
-        Ok(self.address)
-    }
-
-    /// Remembers the address that a running container has, for the next container of its service.
-    pub(super) fn note_address(&mut self, spec: &LaunchSpec, found: &ContainerInspectResponse) {
-        let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else { return };
-        let mut networks = self.usage.networks();
-        let Some(entry) = networks.get_mut(&self.key) else { return };
-        let joined = found.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
-        let endpoint = joined.zip(entry.name.as_ref()).and_then(|(joined, name)| joined.get(name));
-        let Some(address) = endpoint.and_then(|endpoint| endpoint.ip_address.as_ref()?.parse().ok()) else {
-            return;
-        };
-        self.address.replace(address).inspect(|chosen| entry.addresses.release(*chosen));
-        entry.addresses.hold(&holder_of(service), address);
-    }
-}
-
-impl Drop for NetworkUse {
-    fn drop(&mut self) {
-        let now = self.usage.clock.now().mono;
-        let mut networks = self.usage.networks();
-        if let Some(entry) = networks.get_mut(&self.key) {
-            entry.users = entry.users.saturating_sub(1);
-            entry.unused_since = now;
-            self.address.inspect(|address| entry.addresses.release(*address));
-            if entry.users == 0 && entry.name.is_none() {
-                networks.remove(&self.key);
-            }
-        }
-    }
-}
-
-impl Usage {
-    fn networks(&self) -> MutexGuard<'_, BTreeMap<Key, Entry>> {
-        self.networks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn begin(self: &Arc<Self>, key: Key) -> (NetworkUse, Arc<tokio::sync::Mutex<()>>) {
-        let mut networks = self.networks();
-        let entry = networks.entry(key.clone()).or_default();
-        entry.users += 1;
-        (NetworkUse { usage: Arc::clone(self), key, address: None }, Arc::clone(&entry.changing))
-    }
-
-    /// Records that the engine has a network, or that it has it no more.
-    fn set_name(&self, key: &Key, name: Option<String>) {
-        let now = self.clock.now().mono;
-        let mut networks = self.networks();
-        let entry =
-            networks.entry(key.clone()).or_insert_with(|| Entry { unused_since: now, ..Entry::default() });
-        entry.name = name;
-        if entry.users == 0 && entry.name.is_none() {
-            networks.remove(key);
-        }
-    }
-
-    /// The networks that no container has needed for some time.
-    fn unused(&self, at_least: Duration) -> Vec<(Key, Arc<tokio::sync::Mutex<()>>)> {
-        let now = self.clock.now().mono;
-        let networks = self.networks();
-        let unused = networks.iter().filter(|(_, entry)| entry.is_unused(now, at_least));
-        unused.map(|(key, entry)| (key.clone(), Arc::clone(&entry.changing))).collect()
-    }
-
-    /// Removes the networks that no container has needed for some time. Networks that others use stay.
-    async fn remove_unused(&self, client: &bollard::Docker, at_least: Duration) {
-        for (key, changing) in self.unused(at_least) {
-            let _changing = changing.lock().await;
-            let now = self.clock.now().mono;
-            let name = {
-                let networks = self.networks();
-                let entry = networks.get(&key).filter(|entry| entry.is_unused(now, at_least));
-                entry.and_then(|entry| entry.name.clone())
-            };
-            let Some(name) = name else { continue };
-            // The engine would remove it, and then refuse to start the stopped containers.
-            let removed = match project_networks::has_containers(client, &name, CONFIG_HASH).await {
-                true => Err("it has containers of a project".to_owned()),
-                false => remove(client, &name).await.map_err(String::from),
-            };
-            match removed {
-                Ok(()) => self.set_name(&key, None),
-                Err(problem) => {
-                    tracing::debug!(%problem, network = %name, "cannot remove an unused network; trying again later");
-                    if let Some(entry) = self.networks().get_mut(&key) {
-                        entry.unused_since = now;
-                    }
-                }
-            }
-        }
-    }
-}
-
-impl Entry {
-    fn is_unused(&self, now: Mono, at_least: Duration) -> bool {
-        self.users == 0 && now.since(self.unused_since) >= at_least
-    }
 }
 
 impl Networks {
     pub(super) fn new(owner: DataOwner, run_id: Option<String>) -> Self {
-        let usage = Usage { clock: SystemClock::new(), networks: Mutex::default() };
-        Self {
-            owner,
-            run_id,
-            usage: Arc::new(usage),
-            sweeper: Mutex::default(),
-            replacements: Arc::default(),
-        }
+        Self { owner, run_id, usage: Usage::new(), sweeper: Mutex::default() }
     }
 
-    /// Waits for the end of replacements, and delays further ones until the value is dropped.
-    pub(super) async fn delay_replacements(&self) -> RwLockReadGuard<'_, ()> {
-        self.replacements.read().await
+    /// See [`Usage::delay_replacements`].
+    pub(super) async fn delay_replacements(&self, spec: &LaunchSpec) -> Vec<OwnedRwLockReadGuard<()>> {
+        self.usage.delay_replacements(spec).await
     }
 
     /// Finds or creates a network for a container. Returns its name in the engine.
@@ -287,8 +89,8 @@ impl Networks {
     ) -> Result<(String, NetworkUse), String> {
         self.start_sweeper(client);
         let key = Key::new(&spec.framework_id, name, settings)?;
-        let (network_use, changing) = self.usage.begin(key.clone());
-        let _changing = changing.lock().await;
+        let network_use = self.usage.begin(key.clone());
+        let _changing = self.usage.lock(&key).await;
         let name = Box::pin(self.find_or_create(client, &key, settings, spec)).await?;
         self.usage.set_name(&key, Some(name.clone()));
         Ok((name, network_use))
@@ -321,7 +123,7 @@ impl Networks {
             if is_taken && !has_cleaned_up {
                 // The network may belong to a node that was killed.
                 has_cleaned_up = true;
-                self.clean_up(client).await?;
+                self.clean_up(client, key).await?;
                 continue;
             }
             let name = if is_taken { key.other_name() } else { key.name.clone() };
@@ -336,7 +138,7 @@ impl Networks {
             };
             if is_out_of_addresses(&problem) && !has_cleaned_up {
                 has_cleaned_up = true;
-                self.clean_up(client).await?;
+                self.clean_up(client, key).await?;
                 continue;
             }
             let is_over = self.usage.clock.now().mono.since(started) >= CREATION_TIMEOUT;
@@ -429,14 +231,9 @@ impl Networks {
     ) -> Result<(), String> {
         tracing::info!(network = %new.name, "replacing a network whose settings have changed");
         let earlier = Key::of(&old);
-        subnets::replace(client, old, new, Arc::clone(&self.replacements).write_owned().await).await?;
-        let Some(earlier) = earlier else { return Ok(()) };
-        self.usage.set_name(&earlier, None);
-        let mut networks = self.usage.networks();
-        // The containers of the earlier settings keep their addresses, which the engine reports.
-        let addresses = networks.get(&earlier).map(|entry| entry.addresses.without_holders());
-        if let Some((entry, addresses)) = networks.get_mut(key).zip(addresses) {
-            entry.addresses = addresses;
+        subnets::replace(client, old, new, self.usage.begin_replacement(key).await).await?;
+        if let Some(earlier) = earlier {
+            self.usage.note_replacement(&earlier, key);
         }
         Ok(())
     }
@@ -476,8 +273,8 @@ impl Networks {
     }
 
     /// Removes the networks that no task of this agent uses any more, and those of killed nodes.
-    async fn clean_up(&self, client: &bollard::Docker) -> Result<(), String> {
-        self.usage.remove_unused(client, Duration::ZERO).await;
+    async fn clean_up(&self, client: &bollard::Docker, locked: &Key) -> Result<(), String> {
+        self.usage.remove_unused(client, Duration::ZERO, Some(locked)).await;
         let (_, problems) = reap_networks(client, &Leftovers::TemporaryNodes, false).await?;
         for problem in problems {
             tracing::debug!(%problem, "cannot remove a network of a killed node");
@@ -498,18 +295,14 @@ impl Networks {
 
     /// Whether this agent knows no network that it may have to remove.
     pub(super) fn is_empty(&self) -> bool {
-        self.usage.networks().is_empty()
+        self.usage.is_empty()
     }
 
     /// Keeps the networks that a container has already joined, given by their names in the engine.
     pub(super) fn keep<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<NetworkUse> {
         let names: Vec<&String> = names.collect();
-        let keys: Vec<Key> = {
-            let networks = self.usage.networks();
-            let joined = |entry: &Entry| entry.name.as_ref().is_some_and(|name| names.contains(&name));
-            networks.iter().filter(|(_, entry)| joined(entry)).map(|(key, _)| key.clone()).collect()
-        };
-        keys.into_iter().map(|key| self.usage.begin(key).0).collect()
+        let joined = self.usage.names().into_iter().filter(|(_, name)| names.contains(&name));
+        joined.map(|(key, _)| self.usage.begin(key)).collect()
     }
 
     /// Removes every network of this node that no container uses. The agent's containers are gone.
@@ -519,8 +312,7 @@ impl Networks {
     pub(super) async fn remove_all(&self, client: &bollard::Docker) -> Result<(), String> {
         self.stop_sweeper();
         // Other agents of the machine may have created some of the networks that the tasks of this agent used.
-        let mut names: Vec<String> =
-            self.usage.networks().values().filter_map(|entry| entry.name.clone()).collect();
+        let mut names: Vec<String> = self.usage.names().into_iter().map(|(_, name)| name).collect();
         names.extend(self.own(client).await?.into_iter().filter_map(|network| network.name));
         names.sort();
         names.dedup();
@@ -547,7 +339,7 @@ impl Networks {
             sweeper.spawn(async move {
                 loop {
                     tokio::time::sleep(SWEEP_INTERVAL).await;
-                    usage.remove_unused(&client, UNUSED_TIMEOUT).await;
+                    usage.remove_unused(&client, UNUSED_TIMEOUT, None).await;
                 }
             });
         }
@@ -592,7 +384,3 @@ pub async fn remove(client: &bollard::Docker, name: &str) -> Result<(), EngineEr
     }
     if_present(client.remove_network(name).await).map(drop)
 }
-
-#[cfg(test)]
-#[path = "networks_tests.rs"]
-mod tests;

@@ -23,7 +23,7 @@ use super::container_plan::{self, ContainerPlan, name_of};
 use super::containers::{Shared, TaskContext};
 use super::group_network::JoinedNetworks;
 use super::kept_start::KeptStart;
-use super::networks::NetworkUse;
+use super::network_usage::NetworkUse;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
 use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
@@ -209,7 +209,7 @@ impl TaskContext<'_> {
             if std::mem::take(&mut is_first_attempt) {
                 Box::pin(self.run_pre_start(&plan, name, permit)).await?;
             }
-            let networks = shared.networks.delay_replacements().await;
+            let networks = shared.networks.delay_replacements(spec).await;
             permit.check()?;
             // Attach before the start, so that no output is missed.
             let attached = logs::attach(client, name, true, plan.body.tty == Some(true)).await;

@@ -1,35 +1,53 @@
 //! How long networks are kept, and how they are named.
 
+use futures_util::FutureExt as _;
+
 use super::*;
 
 fn key(framework: &str, settings: &NetworkSettings) -> Key {
     Key::new(&FrameworkId::new(framework), "shop_default", settings).expect("a key")
 }
 
-fn usage() -> Arc<Usage> {
-    Arc::new(Usage { clock: SystemClock::new(), networks: Mutex::default() })
-}
-
 #[test]
 fn a_network_is_kept_as_long_as_a_container_uses_it() {
-    let (usage, key) = (usage(), key("f", &NetworkSettings::default()));
-    let (first, _) = usage.begin(key.clone());
+    let (usage, key) = (Usage::new(), key("f", &NetworkSettings::default()));
+    let first = usage.begin(key.clone());
     usage.set_name(&key, Some("shop_default".to_owned()));
-    let (second, _) = usage.begin(key.clone());
+    let second = usage.begin(key.clone());
     drop(first);
     assert!(usage.unused(Duration::ZERO).is_empty(), "the second container uses it");
     drop(second);
     assert_eq!(usage.unused(Duration::ZERO).len(), 1);
-    assert!(usage.unused(UNUSED_TIMEOUT).is_empty(), "it stays for a while");
+    assert!(usage.unused(Duration::from_secs(60)).is_empty(), "it stays for a while");
     usage.set_name(&key, None);
     assert!(usage.networks().is_empty());
 }
 
 #[test]
 fn a_network_that_was_not_created_is_forgotten() {
-    let usage = usage();
+    let usage = Usage::new();
     drop(usage.begin(key("f", &NetworkSettings::default())));
     assert!(usage.networks().is_empty());
+}
+
+#[test]
+fn a_join_waits_for_one_with_other_settings_but_not_for_other_networks() {
+    let (usage, plain) = (Usage::new(), NetworkSettings::default());
+    let internal = NetworkSettings { internal: true, ..NetworkSettings::default() };
+    let first = usage.lock(&key("a", &plain)).now_or_never().expect("a free lock");
+    assert!(usage.lock(&key("a", &internal)).now_or_never().is_none());
+    assert!(usage.lock(&key("b", &plain)).now_or_never().is_some());
+    drop(first);
+    assert!(usage.lock(&key("a", &internal)).now_or_never().is_some());
+}
+
+#[test]
+fn a_join_waits_for_the_replacement_of_a_cancelled_launch() {
+    let (usage, key) = (Usage::new(), key("f", &NetworkSettings::default()));
+    let replacing = usage.begin_replacement(&key).now_or_never().expect("a free lock");
+    assert!(usage.lock(&key).now_or_never().is_none());
+    drop(replacing);
+    assert!(usage.lock(&key).now_or_never().is_some());
 }
 
 #[test]
@@ -41,13 +59,4 @@ fn frameworks_and_settings_have_networks_of_their_own() {
     assert!(names[0] != names[1] && names[0] != names[2] && names[1] != names[2]);
     // Agents of different versions must find the same network.
     assert_eq!(digest("{}"), "4b07b5901a25");
-}
-
-#[test]
-fn errors_of_the_engine() {
-    let out = "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network";
-    assert!(is_out_of_addresses(out));
-    assert!(is_out_of_addresses("all predefined address pools have been fully subnetted"));
-    let overlaps = "Pool overlaps with other one on this address space";
-    assert!(!is_out_of_addresses(overlaps) && may_be_created_by_another(overlaps));
 }
