@@ -13,7 +13,7 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::Now;
 
 use super::container::{Kind, LaunchSpec, Signal};
-use super::containers::{Container, KillCause, Owner};
+use super::containers::{KillCause, Owner};
 use super::custom_executors::shutdown_grace;
 use super::executors::Executor;
 use super::io::Effect;
@@ -73,10 +73,7 @@ impl Agent {
         match task.place.clone() {
             Place::OwnContainer(id) => {
                 task.checks.stop();
-                let grace = asked.or_else(|| grace_in(task.info.kill_policy));
-                let spec = self.containers.get(&id).map(Container::spec);
-                let grace = grace.or_else(|| spec.map(default_grace)).unwrap_or(PROCESS_GRACE);
-                self.kill_container(&id, cause, grace, now);
+                self.kill_container(&id, cause, asked.unwrap_or_else(|| self.own_grace(&id)), now);
             }
             Place::Executor(_) => self.kill_in_executor(key, cause, asked.map(policy_of), now),
             Place::Nowhere => {}
@@ -126,22 +123,26 @@ impl Agent {
             self.shutdown_executor(&key, cause, now);
         }
         let others = self.containers.iter().filter(|one| matches!(one.owner(), Owner::Operator(_)));
-        let others = others.map(|one| (one.spec().container_id.clone(), default_grace(one.spec())));
-        for (id, grace) in others.collect::<Vec<_>>() {
-            self.kill_container(&id, cause, grace, now);
+        for id in others.map(|one| one.spec().container_id.clone()).collect::<Vec<_>>() {
+            self.kill_container(&id, cause, self.own_grace(&id), now);
         }
+    }
+
+    /// The grace period of a container if its kill asks for no other.
+    fn own_grace(&self, id: &ContainerId) -> Duration {
+        let Some(container) = self.containers.get(id) else { return PROCESS_GRACE };
+        let own = match container.owner() {
+            Owner::Task(key) => self.tasks.get(key).and_then(|task| grace_in(task.info.kill_policy)),
+            Owner::Executor(key) => self.executors.get(key).map(|executor| shutdown_grace(executor.info())),
+            Owner::Operator(_) => None,
+        };
+        own.unwrap_or_else(|| default_grace(container.spec()))
     }
 
     /// Continues a kill from before a restart of the agent, if there was one. The crash may have come before SIGTERM, so the
     /// grace period begins again. The master repeats a kill that has asked for a shorter one.
     pub(super) fn continue_kill(&mut self, id: &ContainerId, now: Now) -> bool {
-        let Some(container) = self.containers.get(id) else { return false };
-        let own = match container.owner() {
-            Owner::Task(key) => self.tasks.get(key).and_then(|task| grace_in(task.info.kill_policy)),
-            Owner::Executor(key) => self.executors.get(key).map(|executor| shutdown_grace(executor.info())),
-            Owner::Operator(_) => Some(Duration::ZERO),
-        };
-        let grace = own.unwrap_or_else(|| default_grace(container.spec()));
+        let grace = self.own_grace(id);
         self.containers.get_mut(id).is_some_and(|container| container.resume_kill(grace, now))
     }
 

@@ -272,6 +272,23 @@ fn a_task_gets_its_grace_period_although_that_has_passed_while_its_agent_was_dow
 }
 
 #[test]
+fn a_repeated_kill_shortens_the_grace_period_that_a_restart_has_begun() {
+    let mut env = Env::new();
+    env.running(with_grace(8));
+    let (task_id, kill_policy) = (task().task_id, with_grace(2).kill_policy);
+    let kill =
+        agent_protocol::KillTask { framework_id: framework_id(), task_id, kill_policy, framework: None };
+    env.master(to_agent::Message::KillTask(kill.clone()));
+    env.done.clear();
+    env.restart(SurvivorState::Running(started()));
+    env.master(to_agent::Message::KillTask(kill));
+    env.pass(1);
+    assert_eq!(env.signals(), [Signal::Term]);
+    env.pass(1);
+    assert_eq!(env.signals(), [Signal::Term, Signal::Kill]);
+}
+
+#[test]
 fn a_restart_gives_no_grace_period_to_a_task_that_is_over_its_time() {
     let mut env = Env::new();
     let limit = Some(v1::DurationInfo { nanoseconds: 1_000_000_000 });

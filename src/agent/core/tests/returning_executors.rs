@@ -100,12 +100,16 @@ fn a_shutdown_continues_after_a_restart() {
     let shutdown = mesita_api::agent_protocol::ShutdownExecutor { framework_id, executor_id };
     env.receive(mesita_api::agent_protocol::to_agent::Message::ShutdownExecutor(shutdown));
     env.event(1, EventType::Shutdown);
+    env.wait(Duration::from_secs(3));
     env.restart(0, |_| Some(SurvivorState::Running(started())));
     env.signal(Signal::Term);
     assert_eq!(env.subscribe(2, call::Subscribe::default(), ExecutorCaller::Admin), Ok(()));
     env.event(2, EventType::Shutdown);
     env.closed(2);
-    env.wait(Duration::from_secs(5));
+    // The grace period of five seconds has begun anew.
+    env.wait(Duration::from_secs(4));
+    env.no_effects();
+    env.wait(Duration::from_secs(1));
     env.signal(Signal::Kill);
     env.no_effects();
 }
