@@ -103,16 +103,22 @@ impl Frameworks {
         self.active.values()
     }
 
+    #[cfg(test)]
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Framework> {
         self.active.values_mut()
     }
 
-    /// Forgets the unreachable tasks of some agents. Other frameworks stay shared with the snapshots.
-    pub(super) fn forget_unreachable_tasks(&mut self, is_chosen: impl Fn(&AgentId) -> bool) {
+    /// The frameworks that have unreachable tasks on some agents. If only they are changed, the others stay shared with
+    /// the snapshots.
+    pub(super) fn with_unreachable_tasks(&self, is_chosen: impl Fn(&AgentId) -> bool) -> Vec<FrameworkId> {
         let has_any =
             |framework: &Framework| framework.unreachable.values().any(|task| is_chosen(&task.agent_id));
-        let ids: Vec<_> = self.iter().filter(|(_, one)| has_any(one)).map(|(id, _)| id.clone()).collect();
-        for id in ids {
+        self.iter().filter(|(_, one)| has_any(one)).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Forgets the unreachable tasks of some agents.
+    pub(super) fn forget_unreachable_tasks(&mut self, is_chosen: impl Fn(&AgentId) -> bool) {
+        for id in self.with_unreachable_tasks(&is_chosen) {
             let Some(framework) = self.get_mut(&id) else { continue };
             framework.unreachable.retain(|_, task| !is_chosen(&task.agent_id));
         }

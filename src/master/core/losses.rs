@@ -126,7 +126,9 @@ impl Master {
     /// Ends the tasks of an unreachable agent that an operator declared gone, and tells schedulers with the
     /// capability PARTITION_AWARE. Others already know these tasks as lost.
     fn end_unreachable_tasks(&mut self, id: &AgentId, now: Now, effects: &mut Vec<Effect>) {
-        for framework in self.frameworks.values_mut().filter(|one| one.capabilities.partition_aware) {
+        for framework_id in self.frameworks.with_unreachable_tasks(|agent_id| agent_id == id) {
+            let framework = self.frameworks.get_mut(&framework_id);
+            let Some(framework) = framework.filter(|one| one.capabilities.partition_aware) else { continue };
             let here = framework.unreachable.iter().filter(|(_, task)| task.agent_id == *id);
             let here: Vec<TaskId> = here.map(|(task_id, _)| task_id.clone()).collect();
             for task_id in here {
@@ -134,7 +136,6 @@ impl Master {
                 let status = loss_status(id, &task_id, Loss::Gone, true, now);
                 task.state = status.state;
                 task.add_status(&status);
-                let framework_id = FrameworkId::new(task.definition().framework_id.value);
                 let (counts, state) = (&mut framework.metrics, status.state());
                 self.monitoring.task_changed(counts, &framework_id, state, &status, effects);
                 if let Some(conn) = framework.conn {
