@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Packs the crates that would be published, and type-checks each one from the archives alone, with its own features.
-# `cargo package` would verify them by full builds, which take hours on two cores.
+# `cargo package` would verify each one by a full build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 folder=$PWD/target/crates

@@ -39,11 +39,13 @@ impl Image {
         for program in PROGRAMS {
             symlink("busybox", bin.join(program)).expect("linked");
         }
+        let unique = folder.path().file_name().map(|name| name.to_string_lossy().to_lowercase());
+        let name = format!("mesita-test{}", unique.unwrap_or_default().replace('.', "-"));
+        // Otherwise tests that begin in the same second would share a layer, which the first one removes at its end.
+        std::fs::write(bin.join(".image"), &name).expect("written");
         let mut tar = Command::new("tar");
         tar.args(["--owner=0", "--group=0", "--mode=go=rX", "-c", "-C"]).arg(folder.path()).arg(".");
         let tar = tar.output().expect("tar runs").stdout;
-        let unique = folder.path().file_name().map(|name| name.to_string_lossy().to_lowercase());
-        let name = format!("mesita-test{}", unique.unwrap_or_default().replace('.', "-"));
         let (status, answer) =
             request("POST", &format!("/images/create?fromSrc=-&repo={name}&tag=latest"), &tar);
         assert_eq!(status, 200, "the import failed: {}", String::from_utf8_lossy(&answer));
