@@ -103,11 +103,6 @@ impl Frameworks {
         self.active.values()
     }
 
-    #[cfg(test)]
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Framework> {
-        self.active.values_mut()
-    }
-
     /// The frameworks that have unreachable tasks on some agents. If only they are changed, the others stay shared with
     /// the snapshots.
     pub(super) fn with_unreachable_tasks(&self, is_chosen: impl Fn(&AgentId) -> bool) -> Vec<FrameworkId> {
