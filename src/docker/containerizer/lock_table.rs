@@ -1,4 +1,4 @@
-//! One lock for each key, kept as long as somebody holds it or waits for it.
+//! Keeps one lock for each key, as long as a task holds it or waits for it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
