@@ -326,7 +326,7 @@ fn a_node_that_is_drained_leaves_its_tasks_to_the_others_and_comes_back() {
     std::mem::forget(std::mem::replace(&mut nodes[leader], again));
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(agents_of(&nodes[leader]), before, "it is back under its id");
-    assert_eq!(running(&base, "/sleep"), tasks);
+    wait_for("the same tasks", || (running(&base, "/sleep") == tasks).then_some(()));
 }
 
 #[test]
@@ -750,7 +750,8 @@ fn a_node_with_an_agent_only_joins_works_comes_back_and_is_removed() {
         let nodes = agent_nodes_of(&first);
         (nodes.len() == 1 && nodes[0]["is_alive"] == true && nodes[0]["id"] == known["id"]).then_some(())
     });
-    assert_eq!(running(&base, "/sleep"), tasks);
+    // After a slow restart, the task is unreachable until the agent has registered.
+    wait_for("the same tasks", || (running(&base, "/sleep") == tasks).then_some(()));
     // The directory belongs to an agent, so the node refuses another role.
     away.kill();
     let output = command(&data[1], &["--roles", "master"]).output().expect("the program runs");
