@@ -42,8 +42,8 @@ pub(super) struct Task {
     pub(super) state: TaskState,
     /// The newest state in the updates of the agent.
     heard: TaskState,
-    /// The `uuid` of every update that the framework has received.
-    uuids: BTreeSet<Vec<u8>>,
+    /// The `uuid` of every update that the framework has received, oldest first.
+    uuids: Vec<Vec<u8>>,
     /// Whether the master answered that it does not know the task.
     is_absent: bool,
     /// Whether the task counts as lost, but may have returned while the framework had no stream.
@@ -65,7 +65,7 @@ impl Task {
         group: Option<u32>,
     ) -> Self {
         let state = TaskState::TaskStaging;
-        let uuids = BTreeSet::new();
+        let uuids = Vec::new();
         Self {
             state,
             heard: state,
@@ -327,9 +327,13 @@ impl Framework {
                 let is_same = state == was || (rank(state) == rank(was) && rank(was) < 5);
                 is_same || rank(state) > rank(was) || was == TaskState::TaskUnreachable
             };
-            // An agent that crashed may repeat an update that was acknowledged. Its `uuid` shows that.
-            let is_first = status.uuid.as_ref().is_some_and(|uuid| task.uuids.insert(uuid.clone()));
+            // An agent that crashed may repeat its last update, even an acknowledged one. Its `uuid` shows that.
+            let is_first = status.uuid.as_ref().is_some_and(|uuid| task.uuids.last() != Some(uuid));
             if is_first {
+                if task.uuids.iter().any(|uuid| uuid == status.uuid()) {
+                    return Err(format!("{id} is {state:?} again after a later update"));
+                }
+                task.uuids.push(status.uuid().to_vec());
                 if !goes_on(task.heard) {
                     return Err(format!("{id} is {state:?} after it was {:?}", task.heard));
                 }

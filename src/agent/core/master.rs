@@ -106,7 +106,7 @@ impl Agent {
         let tasks = tasks.skip(usize::from(planted::has(Bug::ForgetTask)));
         tasks
             .map(|(key, task)| {
-                let head = task.updates.unacknowledged().front();
+                let head = task.updates.head();
                 let executor_id = v1::ExecutorId { value: task.executor_id.to_string() };
                 v1::Task {
                     executor_id: (!task.is_plain()).then_some(executor_id),
@@ -118,8 +118,8 @@ impl Agent {
                         .map(|status| v1::TaskStatus { data: None, ..status })
                         .into_iter()
                         .collect(),
-                    status_update_state: head.map(|head| head.status.state),
-                    status_update_uuid: head.map(|head| head.uuid.0.to_vec()),
+                    status_update_state: head.map(|head| head.state),
+                    status_update_uuid: head.and_then(|head| head.uuid.clone()),
                     user: task.user.clone(),
                     ..task_message(&key.0, &task.info)
                 }
@@ -144,7 +144,7 @@ impl Agent {
             to_agent::Message::RunTask(run) => self.run_task(run, now),
             to_agent::Message::RunTaskGroup(run) => self.run_task_group(run, now),
             to_agent::Message::KillTask(kill) => self.kill_task(&kill, now),
-            to_agent::Message::Acknowledge(acknowledge) => self.on_acknowledged(&acknowledge, now),
+            to_agent::Message::Acknowledge(acknowledge) => self.on_acknowledged(&acknowledge),
             to_agent::Message::ShutdownExecutor(shutdown) => {
                 let framework_id = FrameworkId::new(&shutdown.framework_id.value);
                 let key = (framework_id, ExecutorId::new(&shutdown.executor_id.value));

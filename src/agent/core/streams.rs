@@ -129,9 +129,9 @@ impl Agent {
         }
     }
 
-    /// Handles an acknowledgement: sends the next update, or removes the task after its terminal update. Ignores
+    /// Handles an acknowledgement: writes it to the disk, or removes the task after its terminal update. Ignores
     /// acknowledgements of any update but the first.
-    pub(super) fn on_acknowledged(&mut self, acknowledge: &agent_protocol::Acknowledge, now: Now) {
+    pub(super) fn on_acknowledged(&mut self, acknowledge: &agent_protocol::Acknowledge) {
         let key =
             (FrameworkId::new(&acknowledge.framework_id.value), TaskId::new(&acknowledge.task_id.value));
         let Some(task) = self.tasks.get_mut(&key) else { return };
@@ -140,8 +140,14 @@ impl Agent {
             return self.drop_task(&key);
         }
         let changes = vec![checkpoint::updates(&key, &task.updates)];
-        self.persist(changes, Vec::new());
-        self.send_head(&key, now);
+        self.persist(changes, vec![AfterWrite::SendNext(key, acknowledge.uuid.clone())]);
+    }
+
+    /// Handles an acknowledgement that is on the disk now: sends the next update.
+    pub(super) fn acknowledgement_recorded(&mut self, key: &TaskKey, uuid: &[u8], now: Now) {
+        let Some(task) = self.tasks.get_mut(key) else { return };
+        task.updates.on_acknowledgement_written(uuid);
+        self.send_head(key, now);
     }
 
     /// The container's part of a status: its id, process id and addresses. A container without an address of its own

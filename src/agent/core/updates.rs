@@ -40,6 +40,8 @@ pub(super) struct StatusUpdates {
     unacknowledged: VecDeque<Update>,
     /// The newest status that the scheduler acknowledged.
     acknowledged: Option<v1::TaskStatus>,
+    /// Whether that acknowledgement is on the disk. Until then a restart repeats the status, so no later one may be sent.
+    is_acknowledgement_durable: bool,
     resend_at: Option<Mono>,
     backoff: Backoff,
     /// The newest updates that came from a custom executor.
@@ -64,6 +66,7 @@ impl StatusUpdates {
             received: known.chain(unacknowledged.iter().map(|update| update.uuid)).collect(),
             unacknowledged: unacknowledged.into(),
             acknowledged,
+            is_acknowledgement_durable: true,
             resend_at: None,
             backoff: Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1),
         }
@@ -129,6 +132,17 @@ impl StatusUpdates {
         Some(&update.status)
     }
 
+    /// Notes that the acknowledgement of an update is on the disk.
+    pub(super) fn on_acknowledgement_written(&mut self, uuid: &[u8]) {
+        self.is_acknowledgement_durable |= self.acknowledged.as_ref().is_some_and(|last| last.uuid() == uuid);
+    }
+
+    /// The oldest update whose acknowledgement is not on the disk. The master's answers must not be ahead of it.
+    pub(super) fn head(&self) -> Option<&v1::TaskStatus> {
+        let unwritten = self.acknowledged.as_ref().filter(|_| !self.is_acknowledgement_durable);
+        unwritten.or_else(|| self.unacknowledged.front().map(|update| &update.status))
+    }
+
     /// Whether this update is the next one that the scheduler must acknowledge.
     pub(super) fn is_first(&self, uuid: Uuid) -> bool {
         self.unacknowledged.front().is_some_and(|update| update.uuid == uuid)
@@ -137,7 +151,10 @@ impl StatusUpdates {
     /// Returns the first unacknowledged update and the newest state, both as far as they are on the disk, and plans
     /// when to send the update again.
     pub(super) fn send_first(&mut self, now: Mono) -> Option<(v1::TaskStatus, i32)> {
-        let first = self.unacknowledged.front().filter(|update| update.is_durable)?;
+        let first = self
+            .unacknowledged
+            .front()
+            .filter(|update| update.is_durable && self.is_acknowledgement_durable)?;
         let newest = self.unacknowledged.iter().rfind(|update| update.is_durable).unwrap_or(first);
         let sent = (first.status.clone(), newest.status.state);
         self.resend_at = Some(now.after(self.backoff.next_delay()));
@@ -168,6 +185,7 @@ impl StatusUpdates {
         let first = if is_first { self.unacknowledged.pop_front()? } else { return None };
         let has_ended = is_terminal(first.status.state);
         self.acknowledged = Some(first.status);
+        self.is_acknowledgement_durable = false;
         self.resend_at = None;
         self.backoff.reset();
         Some(has_ended)

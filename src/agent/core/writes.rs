@@ -17,6 +17,8 @@ pub(super) enum AfterWrite {
     Launch(ContainerId),
     /// Send the status update of the task.
     Send(TaskKey, Uuid),
+    /// Send the status update of the task that follows the acknowledged one with this uuid.
+    SendNext(TaskKey, Vec<u8>),
     /// Send the executor this task, together with the other tasks of its group.
     Deliver(ExecutorKey, TaskId),
     /// Remove what the containerizer still keeps of the container of an ended executor.

@@ -381,7 +381,7 @@ impl<'a> TaskUpdates<'a> {
         // The agent may repeat an update if the acknowledgement was lost on the way.
         if self.is_closed && is_new && (uuid.is_some() || is_alive) {
             wrong = Some("after its end was acknowledged".to_owned());
-        } else if is_new && stage < self.last && self.last != Stage::Unreachable {
+        } else if stage < self.last && self.last != Stage::Unreachable {
             wrong = Some(format!("after {:?}", self.last));
         }
         if uuid.is_some() || !is_alive || self.last == Stage::Unreachable {

@@ -10,7 +10,7 @@ use super::support::{
     FRAMEWORK, Reason, State, TestEnv, acknowledge, framework_info, registered, run_task, shutdown_framework,
     started, task_info,
 };
-use crate::core::container::{Exit, LaunchFailure};
+use crate::core::container::{Exit, LaunchFailure, SurvivorState};
 use crate::core::{Effect, Input};
 
 #[test]
@@ -81,6 +81,44 @@ fn launches_and_updates_wait_for_their_checkpoint() {
     env.sync(1);
     let starting = env.update("t", State::TaskStarting);
     env.acknowledge(&starting);
+    env.no_effects();
+    env.sync(1);
+    env.no_effects();
+    env.sync(1);
+    env.update("t", State::TaskRunning);
+    env.no_effects();
+}
+
+/// An agent with TASK_STARTING and TASK_RUNNING on its disk, which still writes the acknowledgement of the first.
+fn writing_an_acknowledgement() -> (TestEnv, v1::TaskStatus) {
+    let mut env = TestEnv::registered();
+    let spec = env.launched(task_info("t"), &[]);
+    env.handle(Input::Started { container_id: spec.container_id, started: started() });
+    let starting = env.update("t", State::TaskStarting);
+    env.delay_writes = true;
+    env.acknowledge(&starting);
+    (env, starting)
+}
+
+#[test]
+fn a_crash_repeats_no_update_after_a_later_one() {
+    let (mut env, starting) = writing_an_acknowledgement();
+    env.wait(Duration::from_secs(60));
+    env.no_effects();
+    env.delay_writes = false;
+    env.restart(0, |_| Some(SurvivorState::Running(started())));
+    env.reregister();
+    assert_eq!(env.acknowledged("t", State::TaskStarting).uuid, starting.uuid);
+    env.update("t", State::TaskRunning);
+}
+
+#[test]
+fn a_new_master_hears_of_no_later_update_until_an_acknowledgement_is_written() {
+    let (mut env, starting) = writing_an_acknowledgement();
+    env.handle(Input::Disconnected);
+    let task = env.reregister().remove(0);
+    assert_eq!((task.state(), task.status_update_state()), (State::TaskRunning, State::TaskStarting));
+    assert_eq!(task.status_update_uuid, starting.uuid);
     env.no_effects();
     env.sync(1);
     env.update("t", State::TaskRunning);
