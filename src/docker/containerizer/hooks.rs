@@ -108,8 +108,9 @@ impl TaskContext<'_> {
                 permit.wait_for(Box::pin(ensure_image(client, image))).await?.map_err(unstarted)?;
             }
             let starting = async {
-                let networks =
-                    start::create(client, &name, shared.plan_hook(spec, plan, container, hook)).await?;
+                let plan = shared.plan_hook(spec, plan, container, hook);
+                let _networks = shared.networks.delay_replacements(&plan).await;
+                let networks = start::create(client, &name, plan).await?;
                 start::start_created(client, &name, networks).await
             };
             let outcome = match Box::pin(starting).await {

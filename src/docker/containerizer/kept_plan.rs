@@ -17,7 +17,7 @@ use super::binds::{Bind, bind_mount};
 use super::container_plan::{ContainerPlan, SANDBOX_PATH};
 use super::kept_runs::MountLink;
 use super::ownership::is_anonymous;
-use super::{labels, networks};
+use super::{engine_networks, labels};
 
 /// Leaves out the sandbox unless the task finds something there, and mounts what belongs to the task through links in
 /// `directory`, which it returns. Does nothing for a container that ends with its task.
@@ -31,7 +31,7 @@ pub(super) fn adapt_binds(spec: &LaunchSpec, binds: &mut Vec<Bind>, directory: &
     let of_task = binds.iter_mut().filter(|bind| bind.source.contains(spec.container_id.as_str()));
     let links = of_task.map(|bind| {
         let key = format!("{} {} {} {}", spec.agent_id, kept.hash, name(service, kept), bind.target);
-        let link = directory.join(format!("mount-{}", networks::digest(&key)));
+        let link = directory.join(format!("mount-{}", engine_networks::digest(&key)));
         let target = std::mem::replace(&mut bind.source, link.display().to_string()).into();
         MountLink { link, target }
     });

@@ -106,7 +106,7 @@ impl KeptStart<'_> {
         if is_stopped {
             Box::pin(self.task.run_pre_start(&plan, &id, permit)).await?;
         }
-        let _networks = shared.networks.delay_replacements(spec).await;
+        let _networks = shared.networks.delay_replacements(&plan).await;
         // Podman does not report the address of a stopped container, so the replacement of a network loses it.
         if is_stopped && has_addresses(&plan) && is_podman().await? {
             Box::pin(reconnect(client, &id, &plan)).await.map_err(refused)?;

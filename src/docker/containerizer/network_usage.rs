@@ -1,6 +1,6 @@
 //! Counts the containers that need each network of an agent, and orders the changes of a network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,15 +16,15 @@ use mesita_base::time::{Clock, Mono};
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::addresses::{AddressBook, holder_of};
+use super::engine_networks::{digest, remove};
 use super::lock_table::LockTable;
-use super::networks::{digest, remove};
 use super::services::describe as engine_network;
 use super::{labels, project_networks};
 use crate::engine::explain;
 
 /// Identifies a network that agents create.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct NetworkKey {
     pub(super) framework: String,
     /// The name in the definitions of the apps.
     pub(super) name: String,
@@ -35,7 +35,7 @@ pub(super) struct Key {
 /// The framework and the name of a network.
 type LockKey = (String, String);
 
-impl Key {
+impl NetworkKey {
     pub(super) fn new(
         framework: &FrameworkId,
         name: &str,
@@ -67,18 +67,31 @@ impl Key {
     }
 }
 
-pub(super) struct Usage {
+pub(super) struct NetworkUsage {
     pub(super) clock: SystemClock,
-    networks: Mutex<BTreeMap<Key, Entry>>,
+    networks: Mutex<BTreeMap<NetworkKey, NetworkState>>,
     /// Held while a network is looked up, created or removed.
     changes: LockTable<LockKey, tokio::sync::Mutex<()>>,
     /// Keeps starts and replacements apart. A replacement disconnects containers, and knows the addresses only of those
-    /// that ran when it began.
-    replacements: LockTable<LockKey, RwLock<()>>,
+    /// that ran when it began. The key is the name in the engine, by which tasks also join external networks.
+    replacements: LockTable<String, RwLock<()>>,
+}
+
+/// Keeps others from changing a network until the value and its clones are dropped.
+#[derive(Clone)]
+pub(super) struct NetworkLock {
+    pub(super) key: NetworkKey,
+    _guard: Arc<OwnedMutexGuard<()>>,
+}
+
+/// Delays the starts in a network and other changes of it, also after the launch that replaces it is cancelled.
+pub(super) struct ReplacementLock {
+    _changes: NetworkLock,
+    _starts: OwnedRwLockWriteGuard<()>,
 }
 
 #[derive(Default)]
-struct Entry {
+struct NetworkState {
     /// The name in the engine. None before the network exists, and after its removal.
     name: Option<String>,
     /// Number of containers that need the network.
@@ -89,8 +102,8 @@ struct Entry {
 
 /// Keeps a network until the value is dropped.
 pub(super) struct NetworkUse {
-    usage: Arc<Usage>,
-    key: Key,
+    usage: Arc<NetworkUsage>,
+    key: NetworkKey,
     /// The address of the container, if its service keeps it.
     address: Option<Ipv4Addr>,
 }
@@ -109,7 +122,7 @@ impl NetworkUse {
         let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else {
             return Ok(None);
         };
-        let _unchanged = self.usage.replacements.get(self.key.without_settings()).read_owned().await;
+        let _unchanged = self.usage.delay_replacements(BTreeSet::from([name])).await;
         let found = client.inspect_network(name, None).await.map_err(|error| explain(&error))?;
         let is_free = found.labels.as_ref().is_some_and(|labels| labels.contains_key(labels::FREE_SUBNET));
         let is_given = spec.networks.get(&self.key.name).is_some_and(NetworkSettings::has_ipv4_subnet);
@@ -153,7 +166,7 @@ impl Drop for NetworkUse {
     }
 }
 
-impl Usage {
+impl NetworkUsage {
     pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             clock: SystemClock::new(),
@@ -164,36 +177,42 @@ impl Usage {
     }
 
     /// Waits until nothing else changes a network.
-    pub(super) async fn lock(&self, key: &Key) -> OwnedMutexGuard<()> {
-        let changing = self.changes.get(key.without_settings()).lock_owned().await;
-        // A replacement goes on if its launch is cancelled.
-        drop(self.replacements.get(key.without_settings()).read_owned().await);
-        changing
+    pub(super) async fn lock(&self, key: &NetworkKey) -> NetworkLock {
+        let guard = self.changes.get(key.without_settings()).lock_owned().await;
+        NetworkLock { key: key.clone(), _guard: Arc::new(guard) }
     }
 
-    fn networks(&self) -> MutexGuard<'_, BTreeMap<Key, Entry>> {
+    /// Locks a network without waiting. The caller may have the lock already, as `own`.
+    fn try_lock(&self, key: &NetworkKey, own: Option<&NetworkLock>) -> Option<NetworkLock> {
+        if let Some(own) = own.filter(|own| own.key.without_settings() == key.without_settings()) {
+            return Some(NetworkLock { key: key.clone(), ..own.clone() });
+        }
+        let guard = self.changes.get(key.without_settings()).try_lock_owned().ok()?;
+        Some(NetworkLock { key: key.clone(), _guard: Arc::new(guard) })
+    }
+
+    fn networks(&self) -> MutexGuard<'_, BTreeMap<NetworkKey, NetworkState>> {
         self.networks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until no network of a task is being replaced, and delays replacements until the value is dropped.
-    pub(super) async fn delay_replacements(&self, spec: &LaunchSpec) -> Vec<OwnedRwLockReadGuard<()>> {
+    /// Waits until none of these networks of the engine is being replaced, and delays that until the value is dropped.
+    pub(super) async fn delay_replacements(&self, names: BTreeSet<&str>) -> Vec<OwnedRwLockReadGuard<()>> {
         let mut delays = Vec::new();
         // All starts take the locks in the order of the names.
-        for name in spec.networks.keys() {
-            delays.push(
-                self.replacements.get((spec.framework_id.to_string(), name.clone())).read_owned().await,
-            );
+        for name in names {
+            delays.push(self.replacements.get(name.to_owned()).read_owned().await);
         }
         delays
     }
 
-    /// Waits for the starts in a network, and delays further ones until the value is dropped.
-    pub(super) async fn begin_replacement(&self, key: &Key) -> OwnedRwLockWriteGuard<()> {
-        self.replacements.get(key.without_settings()).write_owned().await
+    /// Waits for the starts in the network that has this name in the engine.
+    pub(super) async fn begin_replacement(&self, lock: &NetworkLock, name: &str) -> ReplacementLock {
+        let starts = self.replacements.get(name.to_owned()).write_owned().await;
+        ReplacementLock { _changes: lock.clone(), _starts: starts }
     }
 
     /// Records that a network has taken the place of one with earlier settings.
-    pub(super) fn note_replacement(&self, earlier: &Key, key: &Key) {
+    pub(super) fn note_replacement(&self, earlier: &NetworkKey, key: &NetworkKey) {
         self.set_name(earlier, None);
         let mut networks = self.networks();
         // The containers of the earlier settings keep their addresses, which the engine reports.
@@ -208,21 +227,22 @@ impl Usage {
     }
 
     /// The networks that the engine has, with their names there.
-    pub(super) fn names(&self) -> Vec<(Key, String)> {
+    pub(super) fn names(&self) -> Vec<(NetworkKey, String)> {
         self.networks().iter().filter_map(|(key, entry)| Some((key.clone(), entry.name.clone()?))).collect()
     }
 
-    pub(super) fn begin(self: &Arc<Self>, key: Key) -> NetworkUse {
+    pub(super) fn begin(self: &Arc<Self>, key: NetworkKey) -> NetworkUse {
         self.networks().entry(key.clone()).or_default().users += 1;
         NetworkUse { usage: Arc::clone(self), key, address: None }
     }
 
     /// Records that the engine has a network, or that it has it no more.
-    pub(super) fn set_name(&self, key: &Key, name: Option<String>) {
+    pub(super) fn set_name(&self, key: &NetworkKey, name: Option<String>) {
         let now = self.clock.now().mono;
         let mut networks = self.networks();
-        let entry =
-            networks.entry(key.clone()).or_insert_with(|| Entry { unused_since: now, ..Entry::default() });
+        let entry = networks
+            .entry(key.clone())
+            .or_insert_with(|| NetworkState { unused_since: now, ..NetworkState::default() });
         entry.name = name;
         if entry.users == 0 && entry.name.is_none() {
             networks.remove(key);
@@ -230,7 +250,7 @@ impl Usage {
     }
 
     /// The networks that no container has needed for some time.
-    fn unused(&self, at_least: Duration) -> Vec<Key> {
+    fn unused(&self, at_least: Duration) -> Vec<NetworkKey> {
         let now = self.clock.now().mono;
         let networks = self.networks();
         let unused = networks.iter().filter(|(_, entry)| entry.is_unused(now, at_least));
@@ -238,19 +258,15 @@ impl Usage {
     }
 
     /// Removes the networks that no container has needed for some time. Networks that others use or change stay.
-    /// The caller has the lock of `locked`.
     pub(super) async fn remove_unused(
         &self,
         client: &bollard::Docker,
         at_least: Duration,
-        locked: Option<&Key>,
+        own: Option<&NetworkLock>,
     ) {
         for key in self.unused(at_least) {
             // Two launches that clean up must not wait for each other's locks.
-            let changing = self.changes.get(key.without_settings()).try_lock_owned();
-            if changing.is_err() && locked.map(Key::without_settings) != Some(key.without_settings()) {
-                continue;
-            }
+            let Some(_lock) = self.try_lock(&key, own) else { continue };
             let now = self.clock.now().mono;
             let name = {
                 let networks = self.networks();
@@ -276,7 +292,7 @@ impl Usage {
     }
 }
 
-impl Entry {
+impl NetworkState {
     fn is_unused(&self, now: Mono, at_least: Duration) -> bool {
         self.users == 0 && now.since(self.unused_since) >= at_least
     }

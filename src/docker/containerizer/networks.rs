@@ -20,7 +20,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::models::{Network, NetworkCreateRequest};
-use bollard::query_parameters::ListNetworksOptionsBuilder;
 use mesita_agent::containerizer::Leftovers;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::task_labels::NetworkSettings;
@@ -29,13 +28,15 @@ use mesita_base::time::Clock;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::task::JoinSet;
 
+use super::container_plan::ContainerPlan;
+use super::engine_networks::{BRIDGE_NAME, digest, list, remove};
 use super::labels::{self, DataOwner};
 use super::network_errors::{describe, is_out_of_addresses, may_be_created_by_another};
-use super::network_usage::{Key, NetworkUse, Usage};
+use super::network_usage::{NetworkKey, NetworkLock, NetworkUsage, NetworkUse};
 use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
 use super::subnets;
-use crate::engine::{EngineError, explain, if_present};
+use crate::engine::explain;
 
 /// How long a network stays without a task that uses it.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,33 +48,26 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 /// How often a launch asks the engine for a free subnet, if others take it first. Then the engine chooses all addresses.
 const MAX_SUBNET_PROBES: u32 = 4;
-/// Option of the driver `bridge`: the name of the network device on the host.
-pub(super) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
-
-/// A number that follows from a text, as 12 hexadecimal digits (FNV-1a). It stays the same in all versions of mesita.
-pub(super) fn digest(text: &str) -> String {
-    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, add);
-    format!("{:012x}", hash & 0xffff_ffff_ffff)
-}
 
 /// The networks that tasks of this agent use or have used.
 pub(super) struct Networks {
     owner: DataOwner,
     run_id: Option<String>,
-    usage: Arc<Usage>,
+    usage: Arc<NetworkUsage>,
     /// The task that removes unused networks.
     sweeper: Mutex<JoinSet<()>>,
 }
 
 impl Networks {
     pub(super) fn new(owner: DataOwner, run_id: Option<String>) -> Self {
-        Self { owner, run_id, usage: Usage::new(), sweeper: Mutex::default() }
+        Self { owner, run_id, usage: NetworkUsage::new(), sweeper: Mutex::default() }
     }
 
-    /// See [`Usage::delay_replacements`].
-    pub(super) async fn delay_replacements(&self, spec: &LaunchSpec) -> Vec<OwnedRwLockReadGuard<()>> {
-        self.usage.delay_replacements(spec).await
+    /// See [`NetworkUsage::delay_replacements`].
+    pub(super) async fn delay_replacements(&self, plan: &ContainerPlan) -> Vec<OwnedRwLockReadGuard<()>> {
+        self.usage
+            .delay_replacements(plan.endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect())
+            .await
     }
 
     /// Finds or creates a network for a container. Returns its name in the engine.
@@ -88,10 +82,10 @@ impl Networks {
         settings: &NetworkSettings,
     ) -> Result<(String, NetworkUse), String> {
         self.start_sweeper(client);
-        let key = Key::new(&spec.framework_id, name, settings)?;
+        let key = NetworkKey::new(&spec.framework_id, name, settings)?;
         let network_use = self.usage.begin(key.clone());
-        let _changing = self.usage.lock(&key).await;
-        let name = Box::pin(self.find_or_create(client, &key, settings, spec)).await?;
+        let lock = self.usage.lock(&key).await;
+        let name = Box::pin(self.find_or_create(client, &lock, settings, spec)).await?;
         self.usage.set_name(&key, Some(name.clone()));
         Ok((name, network_use))
     }
@@ -99,10 +93,11 @@ impl Networks {
     async fn find_or_create(
         &self,
         client: &bollard::Docker,
-        key: &Key,
+        lock: &NetworkLock,
         settings: &NetworkSettings,
         spec: &LaunchSpec,
     ) -> Result<String, String> {
+        let key = &lock.key;
         let chooses_addresses = spec.service.is_some();
         let project = ProjectNetwork::of(spec, &key.name, &self.owner);
         let request = |name: &str| {
@@ -116,14 +111,14 @@ impl Networks {
         let mut has_cleaned_up = false;
         loop {
             let existing = list(client, "name", &key.name).await?;
-            if let Some(name) = self.find(client, key, settings, project.as_ref(), &existing).await? {
+            if let Some(name) = self.find(client, lock, settings, project.as_ref(), &existing).await? {
                 return Ok(name);
             }
             let is_taken = existing.iter().any(|network| network.name.as_ref() == Some(&key.name));
             if is_taken && !has_cleaned_up {
                 // The network may belong to a node that was killed.
                 has_cleaned_up = true;
-                self.clean_up(client, key).await?;
+                self.clean_up(client, lock).await?;
                 continue;
             }
             let name = if is_taken { key.other_name() } else { key.name.clone() };
@@ -138,7 +133,7 @@ impl Networks {
             };
             if is_out_of_addresses(&problem) && !has_cleaned_up {
                 has_cleaned_up = true;
-                self.clean_up(client, key).await?;
+                self.clean_up(client, lock).await?;
                 continue;
             }
             let is_over = self.usage.clock.now().mono.since(started) >= CREATION_TIMEOUT;
@@ -153,12 +148,13 @@ impl Networks {
     async fn find(
         &self,
         client: &bollard::Docker,
-        key: &Key,
+        lock: &NetworkLock,
         settings: &NetworkSettings,
         project: Option<&ProjectNetwork<'_>>,
         existing: &[Network],
     ) -> Result<Option<String>, String> {
-        if let Some(found) = existing.iter().find(|network| Key::of(network).as_ref() == Some(key)) {
+        let key = &lock.key;
+        if let Some(found) = existing.iter().find(|network| NetworkKey::of(network).as_ref() == Some(key)) {
             return Ok(found.name.clone());
         }
         let wanted = self.request(key, &key.other_name(), settings, project);
@@ -167,14 +163,14 @@ impl Networks {
             return Ok(Some(key.name.clone()));
         }
         let is_earlier = |network: &&Network| {
-            let is_own =
-                Key::of(network).is_some_and(|own| own.framework == key.framework && own.name == key.name);
+            let is_own = NetworkKey::of(network)
+                .is_some_and(|own| own.framework == key.framework && own.name == key.name);
             // The services of a project must stay in one network, also those that do not change.
             is_own && (project.is_some() || subnets::excludes(network, &wanted))
         };
         let Some(old) = existing.iter().find(is_earlier).or(left) else { return Ok(None) };
         let name = old.name.clone().unwrap_or_default();
-        match self.replace(client, key, old.clone(), self.request(key, &name, settings, project)).await {
+        match self.replace(client, lock, old.clone(), self.request(key, &name, settings, project)).await {
             Ok(()) => Ok(Some(name)),
             Err(problem) => Err(describe(client, &key.name, settings, &problem).await),
         }
@@ -225,22 +221,23 @@ impl Networks {
     async fn replace(
         &self,
         client: &bollard::Docker,
-        key: &Key,
+        lock: &NetworkLock,
         old: Network,
         new: NetworkCreateRequest,
     ) -> Result<(), String> {
         tracing::info!(network = %new.name, "replacing a network whose settings have changed");
-        let earlier = Key::of(&old);
-        subnets::replace(client, old, new, self.usage.begin_replacement(key).await).await?;
+        let earlier = NetworkKey::of(&old);
+        let turn = self.usage.begin_replacement(lock, &new.name).await;
+        subnets::replace(client, old, new, turn).await?;
         if let Some(earlier) = earlier {
-            self.usage.note_replacement(&earlier, key);
+            self.usage.note_replacement(&earlier, &lock.key);
         }
         Ok(())
     }
 
     fn request(
         &self,
-        key: &Key,
+        key: &NetworkKey,
         name: &str,
         settings: &NetworkSettings,
         project: Option<&ProjectNetwork<'_>>,
@@ -273,8 +270,8 @@ impl Networks {
     }
 
     /// Removes the networks that no task of this agent uses any more, and those of killed nodes.
-    async fn clean_up(&self, client: &bollard::Docker, locked: &Key) -> Result<(), String> {
-        self.usage.remove_unused(client, Duration::ZERO, Some(locked)).await;
+    async fn clean_up(&self, client: &bollard::Docker, lock: &NetworkLock) -> Result<(), String> {
+        self.usage.remove_unused(client, Duration::ZERO, Some(lock)).await;
         let (_, problems) = reap_networks(client, &Leftovers::TemporaryNodes, false).await?;
         for problem in problems {
             tracing::debug!(%problem, "cannot remove a network of a killed node");
@@ -285,7 +282,7 @@ impl Networks {
     /// Takes over the networks that earlier runs of this node created. Those without tasks are removed later.
     pub(super) async fn recover(&self, client: &bollard::Docker) -> Result<(), String> {
         for network in self.own(client).await? {
-            if let Some(key) = Key::of(&network) {
+            if let Some(key) = NetworkKey::of(&network) {
                 self.usage.set_name(&key, network.name);
             }
         }
@@ -349,38 +346,4 @@ impl Networks {
     pub(super) fn stop_sweeper(&self) {
         self.sweeper.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
-}
-
-/// The networks that match a filter of the engine. The filter `name` also finds networks whose name contains the value.
-pub(super) async fn list(
-    client: &bollard::Docker,
-    filter: &str,
-    value: &str,
-) -> Result<Vec<Network>, String> {
-    let filters = HashMap::from([(filter, vec![value])]);
-    let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
-    client.list_networks(Some(options)).await.map_err(|error| explain(&error))
-}
-
-/// Begins the name of a container that holds an address for the proxy. It ends shortly after the last container that knows it.
-pub const ADDRESS_RELAY_PREFIX: &str = "mesita-address-";
-
-/// Removes a network. A network that is already gone is no error, but one that containers use is.
-///
-/// # Errors
-/// The engine refuses.
-pub async fn remove(client: &bollard::Docker, name: &str) -> Result<(), EngineError> {
-    if if_present(client.remove_network(name).await).is_ok() {
-        return Ok(());
-    }
-    let users = if_present(client.inspect_network(name, None).await)?
-        .and_then(|found| found.containers)
-        .unwrap_or_default();
-    if users
-        .values()
-        .all(|user| user.name.as_ref().is_some_and(|name| name.starts_with(ADDRESS_RELAY_PREFIX)))
-    {
-        futures_util::future::try_join_all(users.keys().map(|id| super::reap::remove(client, id))).await?;
-    }
-    if_present(client.remove_network(name).await).map(drop)
 }

@@ -7,8 +7,8 @@ use mesita_agent::core::container::LaunchSpec;
 use mesita_api::kept_container::{COMPOSE_VERSION, compose_labels};
 use mesita_os::owner::Owner;
 
+use super::engine_networks::BRIDGE_NAME;
 use super::labels::{self, DataOwner};
-use super::networks::BRIDGE_NAME;
 use super::ownership::state_of;
 use super::subnets::subnets_of;
 use crate::engine::all_containers;

@@ -14,7 +14,7 @@ use super::containers::Shared;
 use super::labels::{self, DataOwner};
 use super::ownership::{ProjectContainer, is_anonymous};
 use super::replacement::{self, is_set_aside};
-use super::{claims, networks, project_networks};
+use super::{claims, engine_networks, project_networks};
 use crate::engine::{explain, is_absent, is_conflict};
 
 impl Shared {
@@ -121,7 +121,7 @@ async fn remove_networks(client: &Docker, request: &Prune, node: &DataOwner) -> 
     let removals =
         all.iter().filter(|network| is_of_project(network, request, node)).map(|network| async move {
             let name = network.name.as_deref()?;
-            let problem = networks::remove(client, network.id.as_deref()?).await.err()?.to_string();
+            let problem = engine_networks::remove(client, network.id.as_deref()?).await.err()?.to_string();
             let is_in_use = problem.contains("active endpoints") || problem.contains("is being used");
             (!is_in_use).then(|| format!("the network {name} stays: {problem}"))
         });

@@ -9,7 +9,7 @@ use mesita_agent::containerizer::Leftovers;
 use mesita_agent::containerizer::process::is_removed;
 use mesita_os::owner::{self, Owner};
 
-use super::{DataOwner, labels, networks};
+use super::{DataOwner, engine_networks, labels};
 use crate::engine::{Engine, EngineError, all_containers, is_absent, is_conflict};
 
 /// Pause before another attempt to remove a container that the engine is still creating or removing.
@@ -151,13 +151,13 @@ pub(super) async fn reap_networks(
 ) -> Result<(Vec<String>, Vec<String>), String> {
     let here = owner::place();
     let (mut removed, mut problems) = (Vec::new(), Vec::new());
-    for network in networks::list(client, "label", labels::OWNER).await? {
+    for network in engine_networks::list(client, "label", labels::OWNER).await? {
         let labels = network.labels.unwrap_or_default();
         // A node without its data directory cannot find its networks again.
         let is_lost = |path: &Path| owner::look(path, &here) == Owner::Gone;
         let is_leftover = is_leftover(&labels, leftovers, &here, &is_lost);
         let (Some(name), true) = (network.name, is_leftover) else { continue };
-        match if dry_run { Ok(()) } else { networks::remove(client, &name).await } {
+        match if dry_run { Ok(()) } else { engine_networks::remove(client, &name).await } {
             Ok(()) => removed.push(name),
             Err(problem) => problems.push(format!("the network {name} stays: {problem}")),
         }

@@ -19,7 +19,7 @@ use super::kept_start::KeptStart;
 use super::ownership::{ContainerOwner, ProjectContainer, Role};
 use super::start::{self, refused};
 use super::start_permit::StartPermit;
-use super::{binds, kept_plan, labels, networks};
+use super::{binds, engine_networks, kept_plan, labels};
 use crate::engine::{ReadContainers as _, explain, find_image, if_present, is_absent, is_conflict};
 
 /// Attempts to create a container whose name is taken. The engine reserves a name before it knows the container, and frees
@@ -165,7 +165,7 @@ impl KeptStart<'_> {
             match self.resolve_conflict(&name).await? {
                 NameConflict::Retry => tokio::time::sleep(NAME_INTERVAL).await,
                 NameConflict::Evade => {
-                    name = format!("{name}-{}", &networks::digest(spec.framework_id.as_str())[..8])
+                    name = format!("{name}-{}", &engine_networks::digest(spec.framework_id.as_str())[..8])
                 }
                 NameConflict::Fail => {
                     // If the holder is another owner of the service, this names it and the remedy.

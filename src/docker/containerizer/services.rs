@@ -20,8 +20,8 @@ use nix::net::if_::if_nametoindex;
 
 use super::container_plan::ContainerPlan;
 use super::containers::{Shared, TaskContext};
+use super::engine_networks::BRIDGE_NAME;
 use super::later_services::added_services;
-use super::networks::BRIDGE_NAME;
 use super::probe::ProbeTarget;
 use crate::engine::explain;
 

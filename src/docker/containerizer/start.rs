@@ -209,7 +209,7 @@ impl TaskContext<'_> {
             if std::mem::take(&mut is_first_attempt) {
                 Box::pin(self.run_pre_start(&plan, name, permit)).await?;
             }
-            let networks = shared.networks.delay_replacements(spec).await;
+            let networks = shared.networks.delay_replacements(&plan).await;
             permit.check()?;
             // Attach before the start, so that no output is missed.
             let attached = logs::attach(client, name, true, plan.body.tty == Some(true)).await;

@@ -10,9 +10,9 @@ use bollard::models::{
 };
 use ipnet::IpNet;
 use mesita_api::task_labels::NetworkSettings;
-use tokio::sync::OwnedRwLockWriteGuard;
 
-use super::networks::{BRIDGE_NAME, remove};
+use super::engine_networks::{BRIDGE_NAME, remove};
+use super::network_usage::ReplacementLock;
 use crate::engine::{ReadContainers as _, all_containers, explain, if_present, is_absent, is_podman};
 
 /// The subnets in the description of a network.
@@ -141,7 +141,7 @@ pub(super) async fn replace(
     client: &Docker,
     old: Network,
     new: NetworkCreateRequest,
-    turn: OwnedRwLockWriteGuard<()>,
+    turn: ReplacementLock,
 ) -> Result<(), String> {
     let client = client.clone();
     // A separate task connects the containers again even if the launch is cancelled.
