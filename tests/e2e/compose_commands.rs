@@ -134,7 +134,9 @@ fn exec_cp_export_and_commit_work_with_the_files_of_a_container() {
 fn attach_gives_input_to_a_service_and_wait_returns_its_exit_code() {
     let Some(shop) = ComposeFolder::new() else { return };
     let reader = shop.service("read code; echo got $code; exit $code", json!({ "stdin_open": true }));
-    let flaky = shop.service("sleep 1; exit 5", json!({ "restart": "always" }));
+    // Each run is twice as long as the one before, so that `wait` finds one on a slow machine, too.
+    let runs = "seconds=$(cat /next || echo 1); echo $((seconds * 2)) > /next; sleep $seconds; exit 5";
+    let flaky = shop.service(runs, json!({ "restart": "always" }));
     shop.save(&json!({ "services": { "reader": reader, "flaky": flaky } }));
     compose(&shop, "up -d");
     let mut attached = Foreground::start(shop.command(&["compose", "attach", "reader"]));

@@ -41,7 +41,7 @@ impl Image {
         }
         let unique = folder.path().file_name().map(|name| name.to_string_lossy().to_lowercase());
         let name = format!("mesita-test{}", unique.unwrap_or_default().replace('.', "-"));
-        // Otherwise tests that begin in the same second would share a layer, which the first one removes at its end.
+        // Each test removes its image at its end, so no two images may have the same layer.
         std::fs::write(bin.join(".image"), &name).expect("written");
         let mut tar = Command::new("tar");
         tar.args(["--owner=0", "--group=0", "--mode=go=rX", "-c", "-C"]).arg(folder.path()).arg(".");

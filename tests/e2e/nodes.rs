@@ -326,7 +326,7 @@ fn a_node_that_is_drained_leaves_its_tasks_to_the_others_and_comes_back() {
     std::mem::forget(std::mem::replace(&mut nodes[leader], again));
     wait_leader(&nodes, &[0, 1, 2]);
     assert_eq!(agents_of(&nodes[leader]), before, "it is back under its id");
-    wait_for("the same tasks", || (running(&base, "/sleep") == tasks).then_some(()));
+    assert_eq!(running(&base, "/sleep"), tasks);
 }
 
 #[test]
@@ -750,8 +750,8 @@ fn a_node_with_an_agent_only_joins_works_comes_back_and_is_removed() {
         let nodes = agent_nodes_of(&first);
         (nodes.len() == 1 && nodes[0]["is_alive"] == true && nodes[0]["id"] == known["id"]).then_some(())
     });
-    // After a slow restart, the task is unreachable until the agent has registered.
-    wait_for("the same tasks", || (running(&base, "/sleep") == tasks).then_some(()));
+    wait_for("its registration", || agents_of(&first).into_values().eq([true, true]).then_some(()));
+    assert_eq!(wait_running(&base, "/sleep", 2), tasks);
     // The directory belongs to an agent, so the node refuses another role.
     away.kill();
     let output = command(&data[1], &["--roles", "master"]).output().expect("the program runs");
