@@ -235,6 +235,21 @@ fn a_stopping_agent_ends_its_containers_and_launches_no_others() {
 }
 
 #[test]
+fn a_container_gets_its_grace_period_anew_if_its_agent_crashes_during_the_kill() {
+    let mut env = TestEnv::registered();
+    env.container(&["alone"]);
+    env.handle(Input::Stop);
+    env.signal(Signal::Term);
+    env.wait(Duration::from_secs(2));
+    env.restart(0, |_| Some(SurvivorState::Running(started())));
+    env.signal(Signal::Term);
+    env.wait(Duration::from_secs(2));
+    env.no_effects();
+    env.wait(Duration::from_secs(1));
+    env.signal(Signal::Kill);
+}
+
+#[test]
 fn the_status_of_a_session_stays_for_a_while() {
     let mut env = TestEnv::registered();
     let task = env.running(task_info("t"), &[]);
