@@ -23,6 +23,8 @@ pub enum Bug {
     StaleRead,
     /// An agent sends each status update only once.
     SkipResend,
+    /// An agent sends the next status update before the acknowledgement of the last one is on the disk.
+    SendNextEarly,
     /// An agent does not report its first task when it registers again.
     ForgetTask,
     /// The allocator treats offered resources as free.
@@ -79,7 +81,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::AnswerBeforeSync,
         Self::VoteTwice,
         Self::ApplyTwice,
@@ -87,6 +89,7 @@ impl Bug {
         Self::KeepLostTail,
         Self::StaleRead,
         Self::SkipResend,
+        Self::SendNextEarly,
         Self::ForgetTask,
         Self::OfferTwice,
         Self::ForgetFilter,

@@ -144,6 +144,15 @@ impl Agent {
             to_agent::Message::RunTask(run) => self.run_task(run, now),
             to_agent::Message::RunTaskGroup(run) => self.run_task_group(run, now),
             to_agent::Message::KillTask(kill) => self.kill_task(&kill, now),
+            #[cfg(planted)]
+            to_agent::Message::Acknowledge(acknowledge) if planted::has(Bug::SendNextEarly) => {
+                self.on_acknowledged(&acknowledge);
+                let key = (
+                    FrameworkId::new(&acknowledge.framework_id.value),
+                    TaskId::new(&acknowledge.task_id.value),
+                );
+                self.acknowledgement_recorded(&key, &acknowledge.uuid, now);
+            }
             to_agent::Message::Acknowledge(acknowledge) => self.on_acknowledged(&acknowledge),
             to_agent::Message::ShutdownExecutor(shutdown) => {
                 let framework_id = FrameworkId::new(&shutdown.framework_id.value);
