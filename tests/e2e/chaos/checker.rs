@@ -364,7 +364,8 @@ pub(crate) fn accepted(history: &[Record], evidence: &Evidence) -> Vec<String> {
 #[derive(Debug)]
 struct TaskUpdates<'a> {
     last: Stage,
-    uuids: BTreeSet<&'a str>,
+    /// Oldest first.
+    uuids: Vec<&'a str>,
     /// The update that reported the task's end.
     end: Option<&'a str>,
     /// Whether that update is acknowledged.
@@ -372,17 +373,20 @@ struct TaskUpdates<'a> {
 }
 
 impl<'a> TaskUpdates<'a> {
-    const NOTHING: Self = Self { last: Stage::Staging, uuids: BTreeSet::new(), end: None, is_closed: false };
+    const NOTHING: Self = Self { last: Stage::Staging, uuids: Vec::new(), end: None, is_closed: false };
 
     fn news(&mut self, stage: Stage, uuid: Option<&'a str>) -> Option<String> {
         let is_alive = !stage.is_final() && stage != Stage::Unreachable;
-        let is_new = uuid.is_none_or(|uuid| self.uuids.insert(uuid));
+        let is_new = uuid.is_none_or(|uuid| !self.uuids.contains(&uuid));
+        self.uuids.extend(uuid.filter(|_| is_new));
         let mut wrong = None;
-        // The agent may repeat an update if the acknowledgement was lost on the way.
+        // The agent may repeat its last update if the acknowledgement was lost on the way.
         if self.is_closed && is_new && (uuid.is_some() || is_alive) {
             wrong = Some("after its end was acknowledged".to_owned());
-        } else if stage < self.last && self.last != Stage::Unreachable {
+        } else if is_new && stage < self.last && self.last != Stage::Unreachable {
             wrong = Some(format!("after {:?}", self.last));
+        } else if !is_new && uuid != self.uuids.last().copied() {
+            wrong = Some("again after a later update".to_owned());
         }
         if uuid.is_some() || !is_alive || self.last == Stage::Unreachable {
             self.last = if self.last == Stage::Unreachable { stage } else { self.last.max(stage) };

@@ -164,7 +164,7 @@ fn updates_out_of_order_are_found() {
     let up = vec![update("TASK_STARTING", "1"), update("TASK_RUNNING", "2")];
     fine(&updates(&history(up.clone()), &began));
     fine(&updates(&history([&up[..], &up[1..]].concat()), &began));
-    says(&updates(&history([up.clone(), up.clone()].concat()), &began), "after Running");
+    says(&updates(&history([up.clone(), up.clone()].concat()), &began), "again after a later update");
     let back = vec![update("TASK_RUNNING", "2"), update("TASK_STARTING", "1")];
     says(&updates(&history(back), &began), "TASK_STARTING at 2000000000 after Running");
     let known_as_less = [up.clone(), vec![update("TASK_STARTING", "")]].concat();
