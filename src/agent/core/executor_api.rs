@@ -1,6 +1,6 @@
 //! The calls of custom executors (Mesos executor API): SUBSCRIBE, UPDATE, MESSAGE.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::ApiError;
 use mesita_api::access::ExecutorCaller;
@@ -72,22 +72,37 @@ impl Agent {
         }
         self.send_subscribed(&key, conn);
         let subscribe = call.subscribe.unwrap_or_default();
-        for call::Update { status } in subscribe.unacknowledged_updates {
-            let (task_id, uuid) = (TaskId::new(&status.task_id.value), status.uuid.clone());
-            let is_unknown = !self.tasks.contains_key(&(key.0.clone(), task_id.clone()));
-            let result = self.on_executor_update(&key, status, now);
-            // The executor must forget an invalid update, and one whose task the agent has already removed, or it would
-            // repeat them for ever. (A Mesos agent lets it.) For example, an update can be about an earlier task with
-            // the id of one that still waits for the executor.
-            if (is_unknown || matches!(result, Err(ApiError::Invalid(_))))
-                && let Some(uuid) = uuid.as_deref().and_then(Uuid::from_slice)
-            {
-                self.acknowledge_executor(&key, &task_id, uuid);
-            }
-        }
+        self.on_repeated_updates(&key, subscribe.unacknowledged_updates, now);
         self.end_undelivered(&key, &subscribe.unacknowledged_tasks, now);
         self.repeat_kills(&key, conn);
         self.deliver(&key);
+    }
+
+    /// Handles the updates that an executor repeats in SUBSCRIBE, oldest first. Those that the agent has had and
+    /// forgotten are only confirmed, so that they do not reach the scheduler after later ones.
+    fn on_repeated_updates(&mut self, key: &ExecutorKey, updates: Vec<call::Update>, now: Now) {
+        let updates = updates.into_iter().filter_map(|call::Update { status }| {
+            let task_key: TaskKey = (key.0.clone(), TaskId::new(&status.task_id.value));
+            Some((task_key, Uuid::from_slice(status.uuid())?, status))
+        });
+        let updates: Vec<(TaskKey, Uuid, v1::TaskStatus)> = updates.collect();
+        // For each task, the position of the oldest update that the agent remembers.
+        let mut oldest: BTreeMap<TaskKey, usize> = BTreeMap::new();
+        for (position, (task_key, uuid, _)) in updates.iter().enumerate() {
+            if self.tasks.get(task_key).is_some_and(|task| task.updates.oldest_received() == Some(*uuid)) {
+                oldest.insert(task_key.clone(), position);
+            }
+        }
+        for (position, (task_key, uuid, status)) in updates.into_iter().enumerate() {
+            let is_forgotten = !self.tasks.contains_key(&task_key)
+                || oldest.get(&task_key).is_some_and(|oldest| position < *oldest);
+            // The executor must also forget an invalid update, or it would repeat it for ever. (A Mesos agent lets it.)
+            // For example, an update can be about an earlier task with the id of one that still waits for the executor.
+            if is_forgotten || matches!(self.on_executor_update(key, status, now), Err(ApiError::Invalid(_)))
+            {
+                self.acknowledge_executor(key, &task_key.1, uuid);
+            }
+        }
     }
 
     /// Handles any other call; `api::validate` has checked its form.

@@ -120,6 +120,12 @@ impl StatusUpdates {
         self.received.contains(&uuid)
     }
 
+    /// The oldest update of a custom executor that the agent recognizes. A restart forgets those before the last
+    /// acknowledged one.
+    pub(super) fn oldest_received(&self) -> Option<Uuid> {
+        self.received.front().copied()
+    }
+
     /// Whether the agent still writes this update to the disk.
     pub(super) fn is_being_written(&self, uuid: Uuid) -> bool {
         self.unacknowledged.iter().any(|update| update.uuid == uuid && !update.is_durable)

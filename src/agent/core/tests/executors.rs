@@ -113,14 +113,13 @@ fn updates_of_unknown_tasks_reach_the_scheduler_but_are_not_confirmed() {
     assert_eq!(env.report("never", State::TaskRunning, 1), Ok(()));
     env.update("never", State::TaskRunning);
     env.no_effects();
-    // The executor may forget the update after it has repeated it.
+    // The executor may forget the update after it has repeated it. The scheduler does not get it again.
     let update = call::Update { status: executor_status("never", State::TaskRunning, 1) };
     let again =
         call::Subscribe { unacknowledged_tasks: vec![task_info("a")], unacknowledged_updates: vec![update] };
     assert_eq!(env.subscribe(2, again, ExecutorCaller::Admin), Ok(()));
     env.closed(1);
     env.event(2, EventType::Subscribed);
-    env.update("never", State::TaskRunning);
     env.event(2, EventType::Acknowledged);
     env.no_effects();
 }

@@ -58,6 +58,50 @@ fn an_executor_subscribes_again_and_keeps_its_tasks() {
     env.no_effects();
 }
 
+/// The SUBSCRIBE of an executor that repeats these states of the task `a`, with uuids that count from 1.
+fn repeating(states: &[State]) -> call::Subscribe {
+    let update = |(state, uuid): (&State, u8)| call::Update { status: executor_status("a", *state, uuid) };
+    call::Subscribe {
+        unacknowledged_tasks: vec![task_info("b")],
+        unacknowledged_updates: states.iter().zip(1..).map(update).collect(),
+    }
+}
+
+#[test]
+fn no_repeated_update_follows_the_acknowledged_end_of_its_task() {
+    let mut env = TestEnv::registered();
+    env.executor_with_two_tasks();
+    assert_eq!(env.report("a", State::TaskFinished, 2), Ok(()));
+    env.event(1, EventType::Acknowledged);
+    env.acknowledged("a", State::TaskFinished);
+    let subscribe = repeating(&[State::TaskRunning, State::TaskFinished]);
+    assert_eq!(env.subscribe(2, subscribe, ExecutorCaller::Admin), Ok(()));
+    env.closed(1);
+    env.event(2, EventType::Subscribed);
+    env.event(2, EventType::Acknowledged);
+    env.event(2, EventType::Acknowledged);
+    env.no_effects();
+}
+
+#[test]
+fn a_repeated_update_that_the_restarted_agent_has_forgotten_does_not_undo_a_later_one() {
+    let mut env = TestEnv::registered();
+    env.executor_with_two_tasks();
+    assert_eq!(env.report("a", State::TaskKilling, 2), Ok(()));
+    env.event(1, EventType::Acknowledged);
+    env.acknowledged("a", State::TaskKilling);
+    env.restart(0, |_| Some(SurvivorState::Running(started())));
+    let subscribe = repeating(&[State::TaskRunning, State::TaskKilling, State::TaskKilled]);
+    assert_eq!(env.subscribe(2, subscribe, ExecutorCaller::Admin), Ok(()));
+    env.event(2, EventType::Subscribed);
+    for _ in 0..3 {
+        env.event(2, EventType::Acknowledged);
+    }
+    env.reregister();
+    env.acknowledged("a", State::TaskKilled);
+    env.no_effects();
+}
+
 #[test]
 fn a_task_that_the_returning_executor_does_not_have_is_lost() {
     let mut env = TestEnv::registered();
