@@ -152,11 +152,12 @@ impl World {
     }
 
     /// The instances whose volumes were on a machine that lost its data, if the registry does not know its agent any
-    /// more. Otherwise operators mark that agent gone.
+    /// more, or has recorded a move to it after it was gone. Otherwise operators mark that agent gone.
     fn lost_volumes(&self, process: &Process) -> Vec<String> {
         let is_lost = |agent_id: &AgentId| {
             let mut machines = self.agents.iter().map(|host| host.machine.agent_id());
-            process.state.agent(agent_id).is_none() && machines.all(|id| id.as_ref() != Some(agent_id))
+            process.state.agent(agent_id).is_none_or(|entry| entry.standing == Standing::Gone)
+                && machines.all(|id| id.as_ref() != Some(agent_id))
         };
         let reservations = process.state.service().reservations().iter();
         let lost = reservations.filter(|one| !one.is_released && is_lost(&AgentId::new(&one.agent_id)));
