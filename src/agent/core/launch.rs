@@ -344,7 +344,7 @@ impl Agent {
             match then {
                 AfterWrite::Launch(id) => self.launch_recorded(&id, now),
                 AfterWrite::Send(key, uuid) => self.update_recorded(&key, uuid, now),
-                AfterWrite::SendNext(key, uuid) => self.acknowledgement_recorded(&key, &uuid, now),
+                AfterWrite::SendNext(key, uuid) => self.acknowledgement_recorded(&key, uuid, now),
                 AfterWrite::Deliver(key, task_id) => self.on_delivery_recorded(&key, &task_id),
                 AfterWrite::Forget(container_id) => {
                     self.containers.remove(&container_id);

@@ -151,7 +151,9 @@ impl Agent {
                     FrameworkId::new(&acknowledge.framework_id.value),
                     TaskId::new(&acknowledge.task_id.value),
                 );
-                self.acknowledgement_recorded(&key, &acknowledge.uuid, now);
+                if let Some(uuid) = mesita_base::id::Uuid::from_slice(&acknowledge.uuid) {
+                    self.acknowledgement_recorded(&key, uuid, now);
+                }
             }
             to_agent::Message::Acknowledge(acknowledge) => self.on_acknowledged(&acknowledge),
             to_agent::Message::ShutdownExecutor(shutdown) => {

@@ -135,16 +135,17 @@ impl Agent {
         let key =
             (FrameworkId::new(&acknowledge.framework_id.value), TaskId::new(&acknowledge.task_id.value));
         let Some(task) = self.tasks.get_mut(&key) else { return };
-        let Some(has_ended) = task.updates.acknowledge(&acknowledge.uuid) else { return };
+        let Some(uuid) = Uuid::from_slice(&acknowledge.uuid) else { return };
+        let Some(has_ended) = task.updates.acknowledge(uuid) else { return };
         if has_ended {
             return self.drop_task(&key);
         }
         let changes = vec![checkpoint::updates(&key, &task.updates)];
-        self.persist(changes, vec![AfterWrite::SendNext(key, acknowledge.uuid.clone())]);
+        self.persist(changes, vec![AfterWrite::SendNext(key, uuid)]);
     }
 
     /// Handles an acknowledgement that is on the disk now: sends the next update.
-    pub(super) fn acknowledgement_recorded(&mut self, key: &TaskKey, uuid: &[u8], now: Now) {
+    pub(super) fn acknowledgement_recorded(&mut self, key: &TaskKey, uuid: Uuid, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         task.updates.on_acknowledgement_written(uuid);
         self.send_head(key, now);

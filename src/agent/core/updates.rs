@@ -139,8 +139,9 @@ impl StatusUpdates {
     }
 
     /// Notes that the acknowledgement of an update is on the disk.
-    pub(super) fn on_acknowledgement_written(&mut self, uuid: &[u8]) {
-        self.is_acknowledgement_durable |= self.acknowledged.as_ref().is_some_and(|last| last.uuid() == uuid);
+    pub(super) fn on_acknowledgement_written(&mut self, uuid: Uuid) {
+        self.is_acknowledgement_durable |=
+            self.acknowledged.as_ref().is_some_and(|last| last.uuid() == uuid.0);
     }
 
     /// The oldest update whose acknowledgement is not on the disk. The master's answers must not be ahead of it.
@@ -186,9 +187,8 @@ impl StatusUpdates {
 
     /// Handles an acknowledgement. Returns whether it was that of the terminal update, or `None` if it does not belong
     /// to the first update.
-    pub(super) fn acknowledge(&mut self, uuid: &[u8]) -> Option<bool> {
-        let is_first = self.unacknowledged.front().is_some_and(|first| first.uuid.0.as_slice() == uuid);
-        let first = if is_first { self.unacknowledged.pop_front()? } else { return None };
+    pub(super) fn acknowledge(&mut self, uuid: Uuid) -> Option<bool> {
+        let first = if self.is_first(uuid) { self.unacknowledged.pop_front()? } else { return None };
         let has_ended = is_terminal(first.status.state);
         self.acknowledged = Some(first.status);
         self.is_acknowledgement_durable = false;

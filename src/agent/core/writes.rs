@@ -18,7 +18,7 @@ pub(super) enum AfterWrite {
     /// Send the status update of the task.
     Send(TaskKey, Uuid),
     /// Send the status update of the task that follows the acknowledged one with this uuid.
-    SendNext(TaskKey, Vec<u8>),
+    SendNext(TaskKey, Uuid),
     /// Send the executor this task, together with the other tasks of its group.
     Deliver(ExecutorKey, TaskId),
     /// Remove what the containerizer still keeps of the container of an ended executor.
