@@ -89,7 +89,7 @@ impl Agent {
         // For each task, the position of the oldest update that the agent remembers.
         let mut oldest: BTreeMap<TaskKey, usize> = BTreeMap::new();
         for (position, (task_key, uuid, _)) in updates.iter().enumerate() {
-            if self.tasks.get(task_key).is_some_and(|task| task.updates.oldest_received() == Some(*uuid)) {
+            if self.tasks.get(task_key).is_some_and(|task| task.updates.forgotten_before() == Some(*uuid)) {
                 oldest.insert(task_key.clone(), position);
             }
         }

@@ -13,8 +13,8 @@ use super::tasks::is_terminal;
 
 /// The first and the longest delay before the agent sends an unacknowledged status again.
 pub(super) const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
-/// Number of updates of a custom executor that the agent recognizes when they arrive again. An executor repeats only
-/// those whose acknowledgement got lost with its connection, so there are few.
+/// Number of updates of a custom executor that the agent recognizes when they arrive again, besides those that wait for
+/// the scheduler. An executor repeats only those whose acknowledgement got lost with its connection, so there are few.
 const MAX_REMEMBERED_UPDATES: usize = 100;
 /// Number of states of a task that the operator API shows. Most tasks have four at most; only a custom executor can
 /// report more.
@@ -46,6 +46,8 @@ pub(super) struct StatusUpdates {
     backoff: Backoff,
     /// The newest updates that came from a custom executor.
     received: VecDeque<Uuid>,
+    /// Whether older updates than those may have arrived. A restart forgets those before the last acknowledged one.
+    may_have_forgotten: bool,
     /// The last status of each state that the task was in, for the operator API.
     history: Vec<Arc<v1::TaskStatus>>,
 }
@@ -64,6 +66,7 @@ impl StatusUpdates {
         Self {
             history: statuses.map(shown).collect(),
             received: known.chain(unacknowledged.iter().map(|update| update.uuid)).collect(),
+            may_have_forgotten: acknowledged.is_some(),
             unacknowledged: unacknowledged.into(),
             acknowledged,
             is_acknowledgement_durable: true,
@@ -110,8 +113,9 @@ impl StatusUpdates {
     /// Remembers an update of a custom executor.
     pub(super) fn remember(&mut self, uuid: Uuid) {
         self.received.push_back(uuid);
-        if self.received.len() > MAX_REMEMBERED_UPDATES {
+        while self.received.len() > MAX_REMEMBERED_UPDATES + self.unacknowledged.len() {
             self.received.pop_front();
+            self.may_have_forgotten = true;
         }
     }
 
@@ -120,10 +124,9 @@ impl StatusUpdates {
         self.received.contains(&uuid)
     }
 
-    /// The oldest update of a custom executor that the agent recognizes. A restart forgets those before the last
-    /// acknowledged one.
-    pub(super) fn oldest_received(&self) -> Option<Uuid> {
-        self.received.front().copied()
+    /// The oldest update of a custom executor that the agent recognizes, if it may have forgotten earlier ones.
+    pub(super) fn forgotten_before(&self) -> Option<Uuid> {
+        self.received.front().copied().filter(|_| self.may_have_forgotten)
     }
 
     /// Whether the agent still writes this update to the disk.

@@ -38,13 +38,8 @@ fn an_executor_subscribes_again_and_keeps_its_tasks() {
     let known = env.restart(0, |_| Some(SurvivorState::Running(started())));
     assert_eq!(known.iter().map(|spec| &spec.container_id).collect::<Vec<_>>(), [&spec.container_id]);
     assert_eq!(env.agent.wait_for_executors(), Duration::from_secs(2));
-    let subscribe = call::Subscribe {
-        unacknowledged_tasks: vec![task_info("b")],
-        // The agent has the first update already; the second one is from the time without an agent.
-        unacknowledged_updates: [(State::TaskRunning, 1), (State::TaskFinished, 2)]
-            .map(|(state, uuid)| call::Update { status: executor_status("a", state, uuid) })
-            .to_vec(),
-    };
+    // The agent has the first update already; the second one is from the time without an agent.
+    let subscribe = repeating(&[State::TaskRunning, State::TaskFinished]);
     assert_eq!(env.subscribe(2, subscribe, ExecutorCaller::Admin), Ok(()));
     env.event(2, EventType::Subscribed);
     env.event(2, EventType::Acknowledged);
@@ -100,6 +95,38 @@ fn a_repeated_update_that_the_restarted_agent_has_forgotten_does_not_undo_a_late
     env.reregister();
     env.acknowledged("a", State::TaskKilled);
     env.no_effects();
+}
+
+#[test]
+fn a_repeated_update_that_never_arrived_reaches_the_scheduler() {
+    let mut env = TestEnv::registered();
+    env.executor_with_two_tasks();
+    let mut subscribe = repeating(&[State::TaskRunning]);
+    let status = executor_status("a", State::TaskRunning, 9);
+    subscribe.unacknowledged_updates.insert(0, call::Update { status });
+    assert_eq!(env.subscribe(2, subscribe, ExecutorCaller::Admin), Ok(()));
+    env.closed(1);
+    env.event(2, EventType::Subscribed);
+    env.event(2, EventType::Acknowledged);
+    env.event(2, EventType::Acknowledged);
+    assert_eq!(env.acknowledged("a", State::TaskRunning).uuid(), [9; 16]);
+    env.no_effects();
+}
+
+#[test]
+fn none_of_many_repeated_updates_is_confirmed_before_it_is_on_the_disk() {
+    let mut env = TestEnv::registered();
+    env.executor_with_two_tasks();
+    env.delay_writes = true;
+    for uuid in 2..=150 {
+        assert_eq!(env.report("a", State::TaskRunning, uuid), Ok(()));
+    }
+    assert_eq!(env.subscribe(2, repeating(&[State::TaskRunning; 150]), ExecutorCaller::Admin), Ok(()));
+    env.closed(1);
+    env.event(2, EventType::Subscribed);
+    env.event(2, EventType::Acknowledged);
+    env.no_effects();
+    assert_eq!(env.written.len(), 149, "each update is written once");
 }
 
 #[test]
