@@ -18,6 +18,9 @@ use super::terminal_status::ContainerEnd;
 
 /// Delay before the agent sends SIGKILL again when the containerizer could not deliver it.
 const SIGNAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How long a kill waits for its checkpoint. After that the container gets its signals all the same, because its end may
+/// be what frees a full disk.
+const KILL_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The progress of a container.
 #[derive(Clone, Debug, PartialEq)]
@@ -67,10 +70,21 @@ impl KillCause {
 /// A kill that has begun.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Killing {
-    /// When the agent sends SIGKILL; none once it has.
-    sigkill_at: Option<Mono>,
+    step: KillStep,
     /// The reason, for the terminal updates.
     cause: KillCause,
+}
+
+/// The progress of a kill.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum KillStep {
+    /// The agent waits for the checkpoint of the kill. Without it, a restarted agent would take an exit after SIGTERM
+    /// for the task's own result.
+    Recording { since: Mono, grace: Duration },
+    /// The grace period runs.
+    Grace { sigkill_at: Mono },
+    /// The agent has sent SIGKILL, or the container has ended.
+    Done,
 }
 
 /// What a container was started for.
@@ -169,14 +183,27 @@ impl Container {
         self.killing.map(|killing| killing.cause)
     }
 
-    /// When the grace period of the kill ends.
-    pub(super) fn grace_ends_at(&self) -> Option<Mono> {
-        self.killing?.sigkill_at
+    /// Whether a kill waits for its checkpoint.
+    pub(super) fn is_recording_kill(&self) -> bool {
+        matches!(self.killing, Some(Killing { step: KillStep::Recording { .. }, .. }))
     }
 
-    /// When the agent must send SIGKILL. Only running containers get signals.
-    pub(super) fn sigkill_at(&self) -> Option<Mono> {
-        self.grace_ends_at().filter(|_| self.started().is_some())
+    /// When the grace period of the kill ends, apart from any further wait for its checkpoint.
+    pub(super) fn grace_ends_at(&self) -> Option<Mono> {
+        match self.killing?.step {
+            KillStep::Recording { since, grace } => Some(since.after(grace)),
+            KillStep::Grace { sigkill_at } => Some(sigkill_at),
+            KillStep::Done => None,
+        }
+    }
+
+    /// When the agent must send the next signal. Only running containers get signals.
+    pub(super) fn next_signal_at(&self) -> Option<Mono> {
+        match self.started().and(self.killing)?.step {
+            KillStep::Recording { since, .. } => Some(since.after(KILL_CHECKPOINT_TIMEOUT)),
+            KillStep::Grace { sigkill_at } => Some(sigkill_at),
+            KillStep::Done => None,
+        }
     }
 
     /// Notes that the containerizer is asked to start the container.
@@ -216,41 +243,54 @@ impl Container {
     /// Notes that the container has ended, or will never start.
     pub(super) fn end(&mut self) {
         self.phase = Phase::Ended;
-        if let Some(killing) = &mut self.killing {
-            killing.sigkill_at = None;
-        }
+        self.end_grace();
     }
 
     /// Notes that the agent ends the container. If a kill has already begun, a shorter grace period replaces the rest
     /// of the old one, and a longer one changes nothing. Returns whether this is the first kill.
     pub(super) fn kill(&mut self, cause: KillCause, grace: Duration, now: Now) -> bool {
-        let until = now.mono.after(grace);
         let is_first = self.killing.is_none();
-        let killing = self.killing.get_or_insert(Killing { sigkill_at: Some(until), cause });
+        let step = KillStep::Recording { since: now.mono, grace };
+        let killing = self.killing.get_or_insert(Killing { step, cause });
         // During a drain, every kill reports the drain as its reason, even if a framework asked first.
         let is_drained = cause.is_drain() && killing.cause != KillCause::FrameworkShutdown;
         if cause == KillCause::FrameworkShutdown || is_drained {
             killing.cause = cause;
         }
-        killing.sigkill_at = killing.sigkill_at.map(|old| old.min(until));
-        let left = killing.sigkill_at.map_or(Duration::ZERO, |at| at.since(now.mono));
+        let left = match &mut killing.step {
+            KillStep::Recording { grace: shortest, .. } => {
+                *shortest = grace.min(*shortest);
+                *shortest
+            }
+            KillStep::Grace { sigkill_at } => {
+                *sigkill_at = now.mono.after(grace).min(*sigkill_at);
+                sigkill_at.since(now.mono)
+            }
+            KillStep::Done => Duration::ZERO,
+        };
         self.recorded_times.kill = Some((killing.cause, now.wall.after(left)));
         is_first
     }
 
-    /// Returns whether the grace period has passed, so that the agent must send SIGKILL now.
-    pub(super) fn take_due_sigkill(&mut self, now: Mono) -> bool {
-        let is_due = self.sigkill_at().is_some_and(|at| at <= now);
-        if let Some(killing) = self.killing.as_mut().filter(|_| is_due) {
-            killing.sigkill_at = None;
+    /// Ends the wait for the checkpoint of a kill, and begins the grace period. Returns whether a kill was waiting.
+    pub(super) fn begin_grace(&mut self, now: Mono) -> bool {
+        let Some(killing) = &mut self.killing else { return false };
+        let KillStep::Recording { grace, .. } = killing.step else { return false };
+        killing.step = KillStep::Grace { sigkill_at: now.after(grace) };
+        true
+    }
+
+    /// Notes that the container needs no further signal.
+    pub(super) fn end_grace(&mut self) {
+        if let Some(killing) = &mut self.killing {
+            killing.step = KillStep::Done;
         }
-        is_due
     }
 
     /// Plans SIGKILL again, because the containerizer could not deliver it.
     pub(super) fn retry_sigkill(&mut self, now: Mono) {
-        if let Some(killing) = &mut self.killing {
-            killing.sigkill_at.get_or_insert_with(|| now.after(SIGNAL_RETRY_DELAY));
+        if let Some(killing) = self.killing.as_mut().filter(|killing| killing.step == KillStep::Done) {
+            killing.step = KillStep::Grace { sigkill_at: now.after(SIGNAL_RETRY_DELAY) };
         }
     }
 
@@ -259,7 +299,8 @@ impl Container {
     pub(super) fn resume_kill(&mut self, grace: Duration, now: Now) -> bool {
         self.killing = self.recorded_times.kill.map(|(cause, by)| {
             let least = if cause.allows_grace() { grace } else { Duration::ZERO };
-            Killing { sigkill_at: Some(now.mono.after(by.since(now.wall).max(least))), cause }
+            let sigkill_at = now.mono.after(by.since(now.wall).max(least));
+            Killing { step: KillStep::Grace { sigkill_at }, cause }
         });
         self.killing.is_some()
     }

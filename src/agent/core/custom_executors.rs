@@ -200,13 +200,8 @@ impl Agent {
     /// Notes that the process of a custom executor runs. It may have subscribed already.
     pub(super) fn on_executor_started(&mut self, key: &ExecutorKey, is_killed: bool, now: Now) {
         let Some(executor) = self.executors.get_mut(key) else { return };
-        let container_id = executor.container_id().clone();
         if let Some(subscription) = executor.subscription_mut().filter(|_| !is_killed) {
             subscription.expect_by(now.mono.after(REGISTRATION_TIMEOUT), KillCause::RegistrationTimeout);
-        }
-        if let Some(container) = self.containers.get(&container_id).filter(|_| is_killed) {
-            let change = checkpoint::container_times(container.owner(), container.recorded_times());
-            self.persist(vec![change], Vec::new());
         }
     }
 

@@ -1,4 +1,5 @@
-//! Killing: SIGTERM, a grace period, then SIGKILL. A custom executor gets the event SHUTDOWN instead of SIGTERM.
+//! Killing: a checkpoint, SIGTERM, a grace period, then SIGKILL. A custom executor gets the event SHUTDOWN instead of
+//! SIGTERM.
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use super::state::Agent;
 use super::streams::NewStatus;
 use super::subscription::Subscription;
 use super::tasks::{Place, TaskKey};
+use super::writes::AfterWrite;
 use super::{checkpoint, executor_events};
 
 /// Grace period of processes and of images of type MESOS without a kill policy (Mesos command executor).
@@ -100,18 +102,20 @@ impl Agent {
             }
             return;
         }
-        if is_launching && !is_first {
-            return;
-        }
         // The checkpoint lets a restarted agent continue the kill.
         let change = checkpoint::container_times(container.owner(), container.recorded_times());
-        self.persist(vec![change], Vec::new());
-        if is_launching {
+        self.persist(vec![change], vec![AfterWrite::Kill(id.clone())]);
+        if is_launching && is_first {
             // The container may already run, or its start may be queued. So the agent reports its end only when the
             // containerizer reports that the launch failed, or that the started container has ended.
             self.effects.push(Effect::CancelLaunch { container_id: id.clone() });
-        } else if is_first {
-            self.begin_kill(id, now);
+        }
+    }
+
+    /// Continues a kill whose checkpoint is on the disk, or takes too long.
+    pub(super) fn kill_recorded(&mut self, id: &ContainerId, now: Now) {
+        if self.containers.get_mut(id).is_some_and(|container| container.begin_grace(now.mono)) {
+            self.ask_to_end(id, now);
         }
     }
 
@@ -146,9 +150,11 @@ impl Agent {
         self.containers.get_mut(id).is_some_and(|container| container.resume_kill(grace, now))
     }
 
-    /// Asks a running container to end.
-    pub(super) fn begin_kill(&mut self, id: &ContainerId, now: Now) {
-        let Some(container) = self.containers.get(id) else { return };
+    /// Asks a killed container to end, once it runs and its kill is recorded. Either can come first.
+    pub(super) fn ask_to_end(&mut self, id: &ContainerId, now: Now) {
+        let container =
+            self.containers.get(id).filter(|one| one.started().is_some() && !one.is_recording_kill());
+        let Some(container) = container else { return };
         let cause = container.kill_cause();
         let conn = match container.owner().clone() {
             Owner::Task(key) => {
@@ -165,7 +171,7 @@ impl Agent {
             Some(conn) => Effect::to_executor(conn, executor_events::shutdown()),
             None => Effect::Signal { container_id: id.clone(), signal: Signal::Term },
         });
-        self.sigkill_if_due(id, now);
+        self.signal_if_due(id, now);
     }
 
     /// Reports TASK_KILLING to frameworks that want it.
@@ -180,10 +186,17 @@ impl Agent {
         }
     }
 
-    pub(super) fn sigkill_if_due(&mut self, id: &ContainerId, now: Now) {
-        if self.containers.get_mut(id).is_some_and(|container| container.take_due_sigkill(now.mono)) {
-            self.effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Kill });
+    /// Takes the next step of a kill if its deadline has passed.
+    pub(super) fn signal_if_due(&mut self, id: &ContainerId, now: Now) {
+        let Some(container) = self.containers.get_mut(id) else { return };
+        if container.next_signal_at().is_none_or(|at| at > now.mono) {
+            return;
         }
+        if container.is_recording_kill() {
+            return self.kill_recorded(id, now);
+        }
+        container.end_grace();
+        self.effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Kill });
     }
 
     /// Schedules SIGKILL again if the containerizer could not deliver it. A lost SIGTERM needs no retry, because

@@ -188,7 +188,7 @@ impl Agent {
         if let Some((exit, out_of_memory)) = early_exit {
             self.on_exited(id, exit, out_of_memory, now);
         } else if is_killed {
-            self.begin_kill(id, now);
+            self.ask_to_end(id, now);
         }
     }
 
@@ -200,8 +200,8 @@ impl Agent {
         if !is_in_group && !is_killed {
             task.checks.start(now.mono);
         }
-        if limit.is_some() || is_killed {
-            // The checkpoint lets a restarted agent continue the kill and keep the task's time limit.
+        if limit.is_some() {
+            // The checkpoint lets a restarted agent keep the task's time limit.
             self.record_times(key);
         }
         if !is_reported {
@@ -343,6 +343,7 @@ impl Agent {
         for then in self.writes.finish(seq) {
             match then {
                 AfterWrite::Launch(id) => self.launch_recorded(&id, now),
+                AfterWrite::Kill(id) => self.kill_recorded(&id, now),
                 AfterWrite::Send(key, uuid) => self.update_recorded(&key, uuid, now),
                 AfterWrite::SendNext(key, uuid) => self.acknowledgement_recorded(&key, uuid, now),
                 AfterWrite::Deliver(key, task_id) => self.on_delivery_recorded(&key, &task_id),

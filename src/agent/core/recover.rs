@@ -303,7 +303,7 @@ impl Agent {
         if is_killed {
             // The agent does not know whether SIGTERM was sent before the crash.
             self.effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Term });
-            self.sigkill_if_due(id, now);
+            self.signal_if_due(id, now);
         }
     }
 

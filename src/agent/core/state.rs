@@ -147,7 +147,7 @@ impl Agent {
             let resend_at = task.updates.resend_at().filter(|_| is_registered);
             [resend_at, task.complete_by, task.checks.next_deadline()]
         });
-        let containers = self.containers.iter().map(Container::sigkill_at);
+        let containers = self.containers.iter().map(Container::next_signal_at);
         let own = [
             self.operations.next_deadline().filter(|_| is_registered),
             self.executors.next_deadline(),
@@ -173,7 +173,7 @@ impl Agent {
         // First as well, because an executor that did not subscribe in time gets no grace period.
         self.check_subscriptions(now);
         for id in self.containers.ids() {
-            self.sigkill_if_due(&id, now);
+            self.signal_if_due(&id, now);
         }
         for key in &tasks {
             self.check_if_due(key, now);

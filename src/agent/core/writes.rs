@@ -15,6 +15,8 @@ use super::tasks::TaskKey;
 pub(super) enum AfterWrite {
     /// Start the container.
     Launch(ContainerId),
+    /// Ask the container to end.
+    Kill(ContainerId),
     /// Send the status update of the task.
     Send(TaskKey, Uuid),
     /// Send the status update of the task that follows the acknowledged one with this uuid.

@@ -83,17 +83,13 @@ fn failures_in_the_grace_period_do_not_count() {
         env.no_effects();
     }
     for _ in 0..3 {
+        env.no_effects();
         env.wait(seconds(2));
         probed(&mut env, &spec, true, ProbeResult::Failed("refused".to_owned()));
-        if env.effects.front().is_some_and(|effect| matches!(effect, Effect::Signal { .. })) {
-            break;
-        }
         expect_health(&mut env, false);
-        env.no_effects();
     }
     // The third failure after the grace period kills the task.
     env.signal(Signal::Term);
-    expect_health(&mut env, false);
     env.wait(seconds(3));
     env.signal(Signal::Kill);
     env.no_effects();

@@ -146,16 +146,16 @@ fn containers_end_with_their_parent() {
     let grandchild = env.container(&[root, "child", "grandchild"]);
     assert_eq!(grandchild.sandbox, child.sandbox.join("containers/grandchild"));
     env.exited(&task.container_id, Exit::Code(0));
+    env.forget(&task.container_id);
+    env.acknowledged("t", State::TaskFinished);
     // The agent kills the child at once. The grandchild follows when the child has ended.
     env.signal(Signal::Term);
     env.signal(Signal::Kill);
-    env.forget(&task.container_id);
-    env.acknowledged("t", State::TaskFinished);
     env.no_effects();
     env.exited(&child.container_id, Exit::Signal(9));
+    env.forget(&child.container_id);
     env.signal(Signal::Term);
     env.signal(Signal::Kill);
-    env.forget(&child.container_id);
     env.exited(&grandchild.container_id, Exit::Signal(9));
     env.forget(&grandchild.container_id);
     env.no_effects();
@@ -187,8 +187,8 @@ fn a_kill_of_the_container_of_a_default_executor_ends_its_tasks() {
     let problem = env.ask(session).expect_err("no process");
     assert!(problem.to_string().contains("one of its tasks"), "{problem}");
     env.call(1, ContainerCall::Kill(id(&[executor.as_str()])));
-    env.signal(Signal::Term);
     assert_eq!(env.answered(1), Ok(ContainerAnswer::Done));
+    env.signal(Signal::Term);
     env.exited(&task.container_id, Exit::Signal(15));
     env.forget(&task.container_id);
     env.update("a", State::TaskKilled);
@@ -217,6 +217,7 @@ fn containers_survive_a_restart_with_the_agent() {
     env.restart(0, move |spec| {
         Some(if spec.container_id == root { ended.clone() } else { SurvivorState::Running(started()) })
     });
+    env.forget(&task.container_id);
     env.signal(Signal::Term);
     env.signal(Signal::Kill);
 }

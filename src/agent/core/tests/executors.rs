@@ -241,9 +241,9 @@ fn a_kill_before_the_delivery_ends_the_task_and_an_unused_executor() {
     let mut env = TestEnv::registered();
     env.executor();
     env.kill("a", None);
-    env.signal(Signal::Term);
     let killed = env.acknowledged("a", State::TaskKilled);
     assert_eq!(killed.reason(), Reason::TaskKilledDuringLaunch);
+    env.signal(Signal::Term);
     env.wait(seconds(5));
     env.signal(Signal::Kill);
     env.no_effects();

@@ -88,9 +88,9 @@ fn a_failed_task_ends_its_group_and_no_other() {
     env.started(&c);
     env.acknowledged("c", State::TaskRunning);
     env.exited(&a.container_id, Exit::Code(1));
-    env.signal(Signal::Term);
     env.forget(&a.container_id);
     env.acknowledged("a", State::TaskFailed);
+    env.signal(Signal::Term);
     env.exited(&b.container_id, Exit::Signal(15));
     env.forget(&b.container_id);
     env.acknowledged("b", State::TaskKilled);
@@ -106,9 +106,9 @@ fn a_kill_of_one_task_ends_its_group() {
     env.kill("a", None);
     env.signal(Signal::Term);
     env.exited(&a.container_id, Exit::Signal(15));
-    env.signal(Signal::Term);
     env.forget(&a.container_id);
     env.acknowledged("a", State::TaskKilled);
+    env.signal(Signal::Term);
     env.exited(&b.container_id, Exit::Code(0));
     env.forget(&b.container_id);
     env.update("b", State::TaskKilled);
@@ -121,9 +121,9 @@ fn a_container_that_does_not_start_ends_its_group() {
     let [a, b] = env.launched_group();
     env.started(&a);
     env.launch_failed(&b, LaunchFailure::Prepare("no such file".to_owned()));
-    env.signal(Signal::Term);
     env.forget(&b.container_id);
     assert_eq!(env.acknowledged("b", State::TaskFailed).reason(), Reason::ContainerLaunchFailed);
+    env.signal(Signal::Term);
     env.exited(&a.container_id, Exit::Signal(15));
     env.forget(&a.container_id);
     env.acknowledged("a", State::TaskKilled);
@@ -164,8 +164,8 @@ fn a_group_continues_after_a_restart_of_the_agent() {
             SurvivorState::Ended { exit: Exit::Code(1), at: Timestamp::default(), out_of_memory: false };
         Some(if spec.container_id == failed { ended } else { SurvivorState::Running(started()) })
     });
-    env.signal(Signal::Term);
     env.forget(&failed);
+    env.signal(Signal::Term);
     env.reregister();
     env.acknowledged("a", State::TaskFailed);
     env.no_effects();
@@ -177,7 +177,8 @@ fn a_restart_ends_the_rest_of_a_failed_group() {
     let [a, _] = env.running_group();
     env.delay_writes = true;
     env.exited(&a.container_id, Exit::Code(1));
-    env.signal(Signal::Term);
+    env.no_effects();
+    env.delay_writes = false;
     // Only the end of the task has reached the disk, but not the kill of the other one.
     let known = env.restart(1, |_| Some(SurvivorState::Running(started())));
     assert_eq!(known.len(), 1);

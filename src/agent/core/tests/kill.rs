@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesita_api::v1;
 
 use super::support::{Capability, Reason, State, TestEnv, policy, run_task, started, task_info};
-use crate::core::container::{Exit, Signal, SurvivorState};
+use crate::core::container::{Exit, LaunchSpec, Signal, SurvivorState};
 use crate::core::{Effect, Input};
 
 const ALMOST: Duration = Duration::from_millis(1);
@@ -50,11 +50,7 @@ fn a_kill_sends_sigterm_then_sigkill_after_the_grace_period() {
         let mut env = TestEnv::registered();
         let spec = env.running(info, &[]);
         env.kill("t", asked);
-        env.signal(Signal::Term);
-        env.wait(grace - ALMOST);
-        env.no_effects();
-        env.wait(ALMOST);
-        env.signal(Signal::Kill);
+        env.signals_with_grace(grace);
         env.wait(seconds(60));
         env.no_effects();
         env.exited(&spec.container_id, Exit::Signal(9));
@@ -227,4 +223,88 @@ fn a_task_that_used_too_much_memory_names_its_limit() {
     let limits = status.limitation.expect("a limit").resources;
     let limit = limits[0].scalar.as_ref().map(|scalar| scalar.value);
     assert_eq!((limits.len(), limits[0].name.as_str(), limit), (1, "mem", Some(32.0)));
+}
+
+/// An agent with a running task, whose kill with a grace period of 10 s is not on the disk yet.
+fn killed_on_a_stalled_disk() -> (TestEnv, LaunchSpec) {
+    let mut env = TestEnv::registered();
+    let spec = env.running(task_info("t"), &[]);
+    env.delay_writes = true;
+    env.kill("t", Some(seconds(10)));
+    env.no_effects();
+    (env, spec)
+}
+
+impl TestEnv {
+    /// Expects SIGTERM now, and SIGKILL exactly after the grace period.
+    fn signals_with_grace(&mut self, grace: Duration) {
+        self.signal(Signal::Term);
+        self.wait(grace - ALMOST);
+        self.no_effects();
+        self.wait(ALMOST);
+        self.signal(Signal::Kill);
+        self.no_effects();
+    }
+}
+
+#[test]
+fn a_task_that_obeys_sigterm_while_its_agent_is_down_ends_as_killed() {
+    let (mut env, spec) = killed_on_a_stalled_disk();
+    env.sync(1);
+    env.signal(Signal::Term);
+    env.delay_writes = false;
+    let at = env.now.wall;
+    env.restart(0, |_| Some(SurvivorState::Ended { exit: Exit::Code(0), at, out_of_memory: false }));
+    env.forget(&spec.container_id);
+    env.reregister();
+    env.acknowledged("t", State::TaskKilled);
+}
+
+#[test]
+fn a_slow_checkpoint_takes_nothing_from_the_shortest_grace_period() {
+    let (mut env, _) = killed_on_a_stalled_disk();
+    env.kill("t", Some(seconds(2)));
+    env.kill("t", Some(seconds(60)));
+    env.wait(seconds(4));
+    env.no_effects();
+    env.sync(3);
+    env.signals_with_grace(seconds(2));
+}
+
+#[test]
+fn a_stalled_disk_delays_a_kill_by_five_seconds() {
+    let (mut env, _) = killed_on_a_stalled_disk();
+    env.wait(seconds(5) - ALMOST);
+    // A repeated kill does not begin the wait again.
+    env.kill("t", Some(seconds(10)));
+    env.no_effects();
+    env.wait(ALMOST);
+    env.signals_with_grace(seconds(10));
+    env.sync(2);
+    env.no_effects();
+}
+
+#[test]
+fn a_task_that_ends_before_its_kill_is_on_the_disk_gets_no_signal() {
+    let (mut env, spec) = killed_on_a_stalled_disk();
+    env.exited(&spec.container_id, Exit::Code(0));
+    env.wait(seconds(60));
+    env.sync(2);
+    env.forget(&spec.container_id);
+    env.acknowledged("t", State::TaskKilled);
+    env.no_effects();
+}
+
+#[test]
+fn a_container_that_starts_before_its_kill_is_on_the_disk_waits_for_the_write() {
+    let mut env = TestEnv::registered();
+    let container_id = env.launched(task_info("t"), &[]).container_id;
+    env.delay_writes = true;
+    env.kill("t", None);
+    assert!(matches!(env.effects.pop_front(), Some(Effect::CancelLaunch { .. })));
+    env.handle(Input::Started { container_id, started: started() });
+    env.wait(seconds(4));
+    env.no_effects();
+    env.sync(1);
+    env.signals_with_grace(seconds(3));
 }
