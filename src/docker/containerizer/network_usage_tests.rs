@@ -3,6 +3,7 @@
 use futures_util::FutureExt as _;
 
 use super::*;
+use crate::containerizer::networks::UNUSED_TIMEOUT;
 
 fn key(framework: &str, settings: &NetworkSettings) -> NetworkKey {
     NetworkKey::new(&FrameworkId::new(framework), "shop_default", settings).expect("a key")
@@ -18,7 +19,7 @@ fn a_network_is_kept_as_long_as_a_container_uses_it() {
     assert!(usage.unused(Duration::ZERO).is_empty(), "the second container uses it");
     drop(second);
     assert_eq!(usage.unused(Duration::ZERO).len(), 1);
-    assert!(usage.unused(Duration::MAX).is_empty(), "it stays for a while");
+    assert!(usage.unused(UNUSED_TIMEOUT).is_empty(), "it stays for a while");
     usage.set_name(&key, None);
     assert!(usage.networks().is_empty());
 }

@@ -39,7 +39,7 @@ use super::subnets;
 use crate::engine::explain;
 
 /// How long a network stays without a task that uses it.
-const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two searches for unused networks.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a launch waits while another agent creates the same network.
