@@ -154,13 +154,14 @@ impl World {
     /// The instances whose volumes were on a machine that lost its data, if the registry does not know its agent any
     /// more, or has recorded a move to it after it was gone. Otherwise operators mark that agent gone.
     fn lost_volumes(&self, process: &Process) -> Vec<String> {
-        let is_lost = |agent_id: &AgentId| {
+        let is_lost = |agent_id: &AgentId, has_moved: bool| {
             let mut machines = self.agents.iter().map(|host| host.machine.agent_id());
-            process.state.agent(agent_id).is_none_or(|entry| entry.standing == Standing::Gone)
+            process.state.agent(agent_id).is_none_or(|entry| has_moved && entry.standing == Standing::Gone)
                 && machines.all(|id| id.as_ref() != Some(agent_id))
         };
         let reservations = process.state.service().reservations().iter();
-        let lost = reservations.filter(|one| !one.is_released && is_lost(&AgentId::new(&one.agent_id)));
+        let lost = reservations
+            .filter(|one| !one.is_released && is_lost(&AgentId::new(&one.agent_id), one.needs_resources()));
         lost.map(|reservation| reservation.instance_id.clone()).collect()
     }
 
