@@ -212,6 +212,13 @@ impl Checker {
         self.history.ended(task, now);
     }
 
+    /// An agent gets the order to kill a task. What the scheduler learns while a slow disk delays the signal does not count
+    /// against its decision.
+    pub(super) fn kill_received(&mut self, kill: &agent_protocol::KillTask) {
+        self.history.kill_received(&TaskId::new(&kill.task_id.value));
+        self.replicas.kill_received(&kill.task_id.value);
+    }
+
     /// An agent asks a task of a service to end.
     pub(super) fn service_task_killed(&mut self, task: &TaskId, now: Mono) {
         if let Some(problem) = self.history.killed(task, now).or_else(|| self.replicas.signalled(task)) {

@@ -209,8 +209,10 @@ impl World {
         }
         if self.agents[host].link == Some(link) {
             if self.agents[host].machine.accepts_term(term, now) {
-                if let to_agent::Message::Acknowledge(status) = &*message {
-                    self.checker.seen(status);
+                match &*message {
+                    to_agent::Message::Acknowledge(status) => self.checker.seen(status),
+                    to_agent::Message::KillTask(kill) => self.checker.kill_received(kill),
+                    _ => {}
                 }
                 self.agent(host, AgentInput::Master(message));
             } else {
