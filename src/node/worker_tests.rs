@@ -7,10 +7,14 @@ use std::path::PathBuf;
 use mesita_api::config::{Executor, NodeConfig};
 use mesita_api::copies::{Disposal, Expected, Stamp, Survey, VolumeClaim};
 use mesita_api::interfaces::volumes::{LaunchGuard as _, NodeWorkers as _};
+use mesita_api::marathon::{Mode, Request as MarathonRequest};
 use mesita_api::transfers::{BackupFile, BackupStore, Hooks, Volume};
+use mesita_api::v1::TaskState;
+use mesita_api::v1::agent::{Call, call};
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_volumes::worker::{Request, Worker, places};
 use mesita_volumes::{Place, Result, link};
+use serde_json::json;
 
 use crate::Node;
 
@@ -175,6 +179,34 @@ impl Machines {
 
     fn fetch(&self, refuses_other_volume: bool) -> Step {
         Step::Fetch { file: self.file(), replaces: Vec::new(), refuses_other_volume, load: None }
+    }
+
+    /// Starts a service with a volume of its own. Returns its agent and that volume.
+    async fn run_service(&self) -> (usize, Volume) {
+        let data = json!({ "containerPath": "data", "persistent": { "size": 1 }, "mode": "RW" });
+        let container = json!({ "type": "MESOS", "volumes": [data] });
+        let apps =
+            vec![json!({ "id": "/db", "cmd": "serve", "cpus": 0.1, "mem": 32, "container": container })];
+        let (mode, restart) = (Mode::Update, Vec::new());
+        let request = MarathonRequest::PutApps { apps, mode, path_names_app: false, force: true, restart };
+        self.node.marathon().call(request, None).await.expect("accepted");
+        loop {
+            for (number, agent) in self.worker.agents().iter().enumerate() {
+                let call = Call { r#type: Some(call::Type::GetTasks.into()), ..Call::default() };
+                let tasks = agent.read_state(call).await.expect("an answer").get_tasks.expect("its tasks");
+                let running =
+                    tasks.launched_tasks.into_iter().filter(|task| task.state() == TaskState::TaskRunning);
+                if let Some(found) =
+                    running.flat_map(|task| task.resources).find_map(|one| one.disk?.persistence)
+                {
+                    return (
+                        number,
+                        Volume { name: found.id, role: Some("marathon".to_owned()), ..volume() },
+                    );
+                }
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Makes a backup of "first", writes "later", and unpacks the backup with the epoch 3.
@@ -436,5 +468,32 @@ async fn a_survey_adopts_only_expected_files_and_says_what_it_cannot_read() {
     fs::write(machines.place(1).await.workspace.join("copy.json"), "{").expect("written");
     assert_eq!(machines.survey(1, vec![claim(Expected::Existing)]).await.unreadable, [NAME]);
     assert_fails(machines.admit(1, claim(Expected::Existing)).await, "is damaged");
+    machines.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_last_pass_reads_or_replaces_a_volume_that_a_task_uses() {
+    let machines = Machines::start().await;
+    let running = tokio::time::timeout(std::time::Duration::from_secs(120), machines.run_service());
+    let (used, volume) = running.await.expect("the service runs");
+    let free = 1 - used;
+    for agent in &machines.agents {
+        let place = machines.worker.needed_place(agent, &volume, true).await.expect("a place");
+        fs::create_dir_all(place.data).expect("made");
+    }
+    let snapshot = |is_final| Step::Snapshot { is_final, hooks: None };
+    let refused = [
+        (used, machines.send(free, true)),
+        (free, machines.send(used, true)),
+        (used, snapshot(true)),
+        (used, Step::Install),
+        (used, Step::Activate),
+    ];
+    for (epoch, (agent, step)) in (2..).zip(refused) {
+        let error = machines.order(agent, epoch, volume.clone(), step).await.expect_err("it is in use");
+        assert!(error.reason.contains("a task still uses") && !error.is_lasting, "{epoch}: {error}");
+    }
+    machines.order(free, 10, volume.clone(), snapshot(true)).await.expect("the other agent's copy is free");
+    machines.order(used, 11, volume, machines.send(free, false)).await.expect("a first pass allows tasks");
     machines.stop().await;
 }

@@ -23,7 +23,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(900);
 /// The data on the machines, and what the committed commands say about it.
 #[derive(Debug, Default)]
 pub(super) struct Volumes {
-    /// The volumes of each recorded task.
+    /// The tasks that the cluster has not given up.
+    recorded: BTreeSet<String>,
+    /// The volumes of each task that was ever recorded.
     mounted: BTreeMap<String, Vec<String>>,
     /// The newest data of each volume.
     newest: BTreeMap<String, u64>,
@@ -53,7 +55,9 @@ impl Volumes {
                 let persistent = instance.local_volumes.iter().flat_map(|local| &local.volumes);
                 let names = persistent.map(|volume| &volume.persistence_id).chain(&instance.volumes);
                 self.mounted.insert(instance.task_id.clone(), names.cloned().collect());
+                self.recorded.insert(instance.task_id.clone());
             }
+            Command::Forget { instance_id } => self.recorded.retain(|task| !task.starts_with(instance_id)),
             Command::Operations(update) => {
                 let records = update.records.iter().filter_map(|record| record.value.as_deref());
                 for transfer in records.filter_map(|text| serde_json::from_str::<Transfer>(text).ok()) {
@@ -175,11 +179,21 @@ impl World {
         self.enqueue_within(500, SimEvent::OrderAnswered { node, serial, round, state });
     }
 
+    /// Whether a task that the cluster has given up runs with a volume. A node refuses the last pass for any task, but that
+    /// would hide a leader that does not wait for the tasks that it knows.
+    fn has_unrecorded_user(&self, host: usize, name: &String) -> bool {
+        let (volumes, mut running) = (&self.checker.volumes, self.agents[host].machine.running_tasks());
+        running.any(|task| volumes.of(task).contains(name) && !volumes.recorded.contains(task.as_str()))
+    }
+
     fn work_on(&mut self, host: usize, order: &VolumeOrder) -> Result<(), TransferError> {
         for name in order.volumes.iter().map(|volume| &volume.name) {
             match &order.step {
                 Step::Send { to, is_final, .. } => {
                     let target = self.answering_host(host, to)?;
+                    if *is_final && [host, target].iter().any(|host| self.has_unrecorded_user(*host, name)) {
+                        return Err(TransferError::passing("a task still uses the volume"));
+                    }
                     let volumes = &mut self.checker.volumes;
                     if volumes.claim(target, name, order.epoch)? {
                         continue;

@@ -169,7 +169,7 @@ impl Worker {
                     "both nodes use the same Docker engine, so the volume is there already",
                 ));
             }
-            self.check_unused(volume, &volume.name, !is_final).await?;
+            self.check_unused(to, volume, &volume.name, !is_final).await?;
             let store = VolumeStore::new(self, &self.work_directory(to)?, volume, &ProgressMeter::default());
             let displaced = self.jobs().begin_incoming(order.epoch, &volume.name)?;
             Ok((place, order.epoch, replaces.contains(&volume.name), store, displaced))

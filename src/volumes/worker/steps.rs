@@ -85,7 +85,7 @@ impl Worker {
     /// Checks that only tasks use the volumes of an order, so that the services do not stop in vain.
     pub(super) async fn check_all_unused(&self, order: &VolumeOrder) -> Result<()> {
         for volume in &order.volumes {
-            self.check_unused(volume, &volume.name, true).await?;
+            self.check_unused(&order.agent_id, volume, &volume.name, true).await?;
         }
         Ok(())
     }
@@ -94,7 +94,7 @@ impl Worker {
     async fn mount_all(&self, order: &VolumeOrder) -> Result<()> {
         let (epoch, mut places) = (order.epoch, Vec::new());
         for volume in &order.volumes {
-            self.check_unused(volume, &volume.name, false).await?;
+            self.check_unused(&order.agent_id, volume, &volume.name, false).await?;
             places.push(self.needed_place(&order.agent_id, volume, order.step == Step::Activate).await?);
         }
         let is_install = order.step == Step::Install;
@@ -139,7 +139,7 @@ impl Worker {
         let (place, name) = find_source().await?;
         let size = match &order.step {
             Step::Send { to, is_final, .. } => {
-                self.check_unused(volume, &name, !is_final).await?;
+                self.check_unused(agent_id, volume, &name, !is_final).await?;
                 let connection =
                     self.connect(to, &Request::Volume(order.clone(), index, identity(&place.data))).await?;
                 self.copy(order, volume, place, connection, *is_final, meter).await?
@@ -147,7 +147,7 @@ impl Worker {
             Step::Snapshot { .. } | Step::PausedSnapshot => {
                 let is_final = !matches!(order.step, Step::Snapshot { is_final: false, .. });
                 if matches!(order.step, Step::Snapshot { is_final: true, hooks: None }) {
-                    self.check_unused(volume, &name, false).await?;
+                    self.check_unused(agent_id, volume, &name, false).await?;
                 }
                 let ((near, far), snapshot) = (link::pipe(), self.snapshot(agent_id, volume)?);
                 let receiving = link::run(far, move |link| {
@@ -158,7 +158,7 @@ impl Worker {
             }
             Step::CheckUsers => {
                 for name in [&volume.name, &name] {
-                    self.check_unused(volume, name, true).await?;
+                    self.check_unused(agent_id, volume, name, true).await?;
                 }
                 DataSize::default()
             }

@@ -13,10 +13,20 @@ use crate::Result;
 type Container = (String, Option<String>);
 
 impl Worker {
-    /// Checks that no container runs with a volume of the engine. With `allows_tasks`, only those count that no agent of
-    /// this node has started, because the cluster cannot end them.
-    pub(super) async fn check_unused(&self, volume: &Volume, name: &str, allows_tasks: bool) -> Result<()> {
+    /// Checks that nothing runs with the copy `name` of an agent's volume. The leader cannot tell: it knows nothing of a task
+    /// that it has given up, until the agent registers again. With `allows_tasks`, only containers count that no agent of this
+    /// node has started, because the cluster cannot end them.
+    pub(super) async fn check_unused(
+        &self,
+        agent_id: &str,
+        volume: &Volume,
+        name: &str,
+        allows_tasks: bool,
+    ) -> Result<()> {
         if volume.role.is_some() {
+            if !allows_tasks && self.has_task_with(Some(agent_id), name).await? {
+                return Err(TransferError::passing(format!("a task still uses {name}")));
+            }
             return Ok(());
         }
         let containers = self.containers_with(name).await?;
@@ -32,9 +42,12 @@ impl Worker {
         }
     }
 
-    /// Whether a task on this node has a persistent volume.
-    pub(super) async fn has_task_with(&self, persistence_id: &str) -> Result<bool> {
+    /// Whether a task of this agent, or else of any agent of this node, has a persistent volume.
+    pub(super) async fn has_task_with(&self, agent_id: Option<&str>, persistence_id: &str) -> Result<bool> {
         for agent in self.agents() {
+            if agent_id.zip(agent.agent_id()).is_some_and(|(wanted, own)| own.as_str() != wanted) {
+                continue;
+            }
             let call = Call { r#type: Some(call::Type::GetState.into()), ..Call::default() };
             let answer =
                 agent.read_state(call).await.map_err(|error| TransferError::passing(error.to_string()))?;
