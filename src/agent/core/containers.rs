@@ -18,9 +18,6 @@ use super::terminal_status::ContainerEnd;
 
 /// Delay before the agent sends SIGKILL again when the containerizer could not deliver it.
 const SIGNAL_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// How long a kill waits for its checkpoint. After that the container gets its signals all the same, because its end may
-/// be what frees a full disk.
-const KILL_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The progress of a container.
 #[derive(Clone, Debug, PartialEq)]
@@ -80,7 +77,7 @@ struct Killing {
 enum KillStep {
     /// The agent waits for the checkpoint of the kill. Without it, a restarted agent would take an exit after SIGTERM
     /// for the task's own result.
-    Recording { since: Mono, grace: Duration },
+    Recording { since: Mono, timeout: Duration, grace: Duration },
     /// The grace period runs.
     Grace { sigkill_at: Mono },
     /// The agent has sent SIGKILL, or the container has ended.
@@ -191,7 +188,7 @@ impl Container {
     /// When the grace period of the kill ends, apart from any further wait for its checkpoint.
     pub(super) fn grace_ends_at(&self) -> Option<Mono> {
         match self.killing?.step {
-            KillStep::Recording { since, grace } => Some(since.after(grace)),
+            KillStep::Recording { since, grace, .. } => Some(since.after(grace)),
             KillStep::Grace { sigkill_at } => Some(sigkill_at),
             KillStep::Done => None,
         }
@@ -200,7 +197,7 @@ impl Container {
     /// When the agent must send the next signal. Only running containers get signals.
     pub(super) fn next_signal_at(&self) -> Option<Mono> {
         match self.started().and(self.killing)?.step {
-            KillStep::Recording { since, .. } => Some(since.after(KILL_CHECKPOINT_TIMEOUT)),
+            KillStep::Recording { since, timeout, .. } => Some(since.after(timeout)),
             KillStep::Grace { sigkill_at } => Some(sigkill_at),
             KillStep::Done => None,
         }
@@ -247,10 +244,11 @@ impl Container {
     }
 
     /// Notes that the agent ends the container. If a kill has already begun, a shorter grace period replaces the rest
-    /// of the old one, and a longer one changes nothing. Returns whether this is the first kill.
-    pub(super) fn kill(&mut self, cause: KillCause, grace: Duration, now: Now) -> bool {
+    /// of the old one, and a longer one changes nothing. `timeout` limits the wait for the checkpoint. Returns whether
+    /// this is the first kill.
+    pub(super) fn kill(&mut self, cause: KillCause, grace: Duration, timeout: Duration, now: Now) -> bool {
         let is_first = self.killing.is_none();
-        let step = KillStep::Recording { since: now.mono, grace };
+        let step = KillStep::Recording { since: now.mono, timeout, grace };
         let killing = self.killing.get_or_insert(Killing { step, cause });
         // During a drain, every kill reports the drain as its reason, even if a framework asked first.
         let is_drained = cause.is_drain() && killing.cause != KillCause::FrameworkShutdown;

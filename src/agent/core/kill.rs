@@ -31,6 +31,9 @@ const PROCESS_GRACE: Duration = Duration::from_secs(3);
 const DOCKER_GRACE: Duration = Duration::from_secs(5);
 /// Longest grace period. Longer ones are cut to it, so that deadlines stay within the range of all clocks.
 const MAX_GRACE: Duration = Duration::from_secs(365 * 24 * 3_600);
+/// How long a kill waits for its checkpoint. After that the container gets its signals all the same, because its end may
+/// be what frees a full disk.
+const KILL_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads a grace period of the API. A negative one counts as zero.
 pub(super) fn grace_of(duration: Option<v1::DurationInfo>) -> Option<Duration> {
@@ -56,6 +59,14 @@ fn default_grace(spec: &LaunchSpec) -> Duration {
             docker.and_then(|docker| stop_timeout(&docker.parameters)).unwrap_or(DOCKER_GRACE)
         }
         _ => PROCESS_GRACE,
+    }
+}
+
+/// How long a kill waits for its checkpoint. An agent that ends its tasks when it stops leaves them half of `stop_grace`.
+fn checkpoint_timeout(stop_grace: Option<Duration>) -> Duration {
+    match stop_grace {
+        None | Some(Duration::ZERO) => KILL_CHECKPOINT_TIMEOUT,
+        Some(grace) => KILL_CHECKPOINT_TIMEOUT.min(grace / 2),
     }
 }
 
@@ -88,7 +99,7 @@ impl Agent {
         let Some(container) = self.containers.get_mut(id).filter(|container| !container.has_ended()) else {
             return;
         };
-        let is_first = container.kill(cause, grace, now);
+        let is_first = container.kill(cause, grace, checkpoint_timeout(self.config.stop_grace), now);
         if container.is_recording() {
             // `launch_recorded` will end the container instead of launching it.
             return;
@@ -113,7 +124,7 @@ impl Agent {
     }
 
     /// Continues a kill whose checkpoint is on the disk, or takes too long.
-    pub(super) fn kill_recorded(&mut self, id: &ContainerId, now: Now) {
+    pub(super) fn begin_grace(&mut self, id: &ContainerId, now: Now) {
         if self.containers.get_mut(id).is_some_and(|container| container.begin_grace(now.mono)) {
             self.ask_to_end(id, now);
         }
@@ -193,7 +204,7 @@ impl Agent {
             return;
         }
         if container.is_recording_kill() {
-            return self.kill_recorded(id, now);
+            return self.begin_grace(id, now);
         }
         container.end_grace();
         self.effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Kill });

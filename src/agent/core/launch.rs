@@ -343,7 +343,7 @@ impl Agent {
         for then in self.writes.finish(seq) {
             match then {
                 AfterWrite::Launch(id) => self.launch_recorded(&id, now),
-                AfterWrite::Kill(id) => self.kill_recorded(&id, now),
+                AfterWrite::Kill(id) => self.begin_grace(&id, now),
                 AfterWrite::Send(key, uuid) => self.update_recorded(&key, uuid, now),
                 AfterWrite::SendNext(key, uuid) => self.acknowledgement_recorded(&key, uuid, now),
                 AfterWrite::Deliver(key, task_id) => self.on_delivery_recorded(&key, &task_id),

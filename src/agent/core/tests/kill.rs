@@ -285,6 +285,21 @@ fn a_stalled_disk_delays_a_kill_by_five_seconds() {
 }
 
 #[test]
+fn a_stalled_disk_leaves_the_tasks_of_a_stopping_agent_half_of_its_grace() {
+    for (stop_grace, delay) in [(2, 1), (60, 5)] {
+        let mut env = TestEnv::registered();
+        env.agent.config.stop_grace = Some(seconds(stop_grace));
+        env.running(task_info("t"), &[]);
+        env.delay_writes = true;
+        env.handle(Input::Stop);
+        env.wait(seconds(delay) - ALMOST);
+        env.no_effects();
+        env.wait(ALMOST);
+        env.signal(Signal::Term);
+    }
+}
+
+#[test]
 fn a_task_that_ends_before_its_kill_is_on_the_disk_gets_no_signal() {
     let (mut env, spec) = killed_on_a_stalled_disk();
     env.exited(&spec.container_id, Exit::Code(0));
