@@ -209,6 +209,17 @@ impl Machines {
         }
     }
 
+    /// Gives both agents a copy of a volume. Returns the agent whose task uses its copy, and that volume.
+    async fn with_one_used_copy(&self) -> (usize, Volume) {
+        let running = tokio::time::timeout(std::time::Duration::from_secs(120), self.run_service());
+        let (used, volume) = running.await.expect("the service runs");
+        for agent in &self.agents {
+            let data = self.worker.needed_place(agent, &volume, true).await.expect("a place").data;
+            fs::create_dir_all(data).expect("made");
+        }
+        (used, volume)
+    }
+
     /// Makes a backup of "first", writes "later", and unpacks the backup with the epoch 3.
     async fn prepare_restore(&self) {
         self.back_up(2, volume()).await.expect("backed up");
@@ -474,13 +485,8 @@ async fn a_survey_adopts_only_expected_files_and_says_what_it_cannot_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_last_pass_reads_or_replaces_a_volume_that_a_task_uses() {
     let machines = Machines::start().await;
-    let running = tokio::time::timeout(std::time::Duration::from_secs(120), machines.run_service());
-    let (used, volume) = running.await.expect("the service runs");
+    let (used, volume) = machines.with_one_used_copy().await;
     let free = 1 - used;
-    for agent in &machines.agents {
-        let place = machines.worker.needed_place(agent, &volume, true).await.expect("a place");
-        fs::create_dir_all(place.data).expect("made");
-    }
     let snapshot = |is_final| Step::Snapshot { is_final, hooks: None };
     let refused = [
         (used, machines.send(free, true)),
@@ -495,5 +501,22 @@ async fn no_last_pass_reads_or_replaces_a_volume_that_a_task_uses() {
     }
     machines.order(free, 10, volume.clone(), snapshot(true)).await.expect("the other agent's copy is free");
     machines.order(used, 11, volume, machines.send(free, false)).await.expect("a first pass allows tasks");
+    machines.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_task_of_its_own_agent_keeps_an_old_copy_mounted() {
+    let machines = Machines::start().await;
+    let (used, volume) = machines.with_one_used_copy().await;
+    let claim =
+        |expected| VolumeClaim { volume: volume.name.clone(), role: volume.role.clone(), ..claim(expected) };
+    for agent in [1 - used, used] {
+        let adopted = machines.survey(agent, vec![claim(Expected::New)]).await;
+        let copy = adopted.copies.iter().find(|copy| copy.metadata.volume == volume.name).expect("a copy");
+        let old = retiring(&copy.metadata.stamp.id, Disposal::SetAside, claim(Expected::Nothing));
+        machines.survey(agent, vec![old]).await;
+        let set_aside = places::set_aside_places(&machines.work_dir(agent)).expect("listed");
+        assert_eq!(set_aside.len(), usize::from(agent != used));
+    }
     machines.stop().await;
 }

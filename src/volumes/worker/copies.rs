@@ -134,7 +134,7 @@ impl CopyStore for VolumeStore {
     fn is_in_use(&mut self, position: Position<'_>) -> Result<bool> {
         match self.volume.role {
             Some(_) if position != Position::Mounted => Ok(false),
-            Some(_) => self.runtime.block_on(self.worker.has_task_with(None, &self.volume.name)),
+            Some(_) => self.runtime.block_on(self.worker.has_task_with(&self.work_dir, &self.volume.name)),
             None => Ok(!self.runtime.block_on(self.worker.containers_with(&self.name(position)))?.is_empty()),
         }
     }

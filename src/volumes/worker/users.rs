@@ -1,6 +1,6 @@
 //! Finds the containers and tasks that use a volume, and is the way to the Docker engine.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesita_api::transfers::Volume;
 use mesita_api::v1::agent::{Call, call};
@@ -24,7 +24,7 @@ impl Worker {
         allows_tasks: bool,
     ) -> Result<()> {
         if volume.role.is_some() {
-            if !allows_tasks && self.has_task_with(Some(agent_id), name).await? {
+            if !allows_tasks && self.has_task_with(&self.work_directory(agent_id)?, name).await? {
                 return Err(TransferError::passing(format!("a task still uses {name}")));
             }
             return Ok(());
@@ -42,10 +42,11 @@ impl Worker {
         }
     }
 
-    /// Whether a task of this agent, or else of any agent of this node, has a persistent volume.
-    pub(super) async fn has_task_with(&self, agent_id: Option<&str>, persistence_id: &str) -> Result<bool> {
+    /// Whether a task has the persistent volume in this work directory. An agent without an id yet may be its owner.
+    pub(super) async fn has_task_with(&self, work_dir: &Path, persistence_id: &str) -> Result<bool> {
         for agent in self.agents() {
-            if agent_id.zip(agent.agent_id()).is_some_and(|(wanted, own)| own.as_str() != wanted) {
+            let own = agent.agent_id().and_then(|id| self.0.node.work_directory(id.as_str()));
+            if own.is_some_and(|own| own != work_dir) {
                 continue;
             }
             let call = Call { r#type: Some(call::Type::GetState.into()), ..Call::default() };
