@@ -73,13 +73,14 @@ async fn cluster_ports(target: Option<&Target>) -> Option<ClusterPorts> {
 }
 
 async fn engine() -> Option<Result<EngineFacts, String>> {
-    use mesita_docker::engine::{Engine, explain};
+    use mesita_docker::engine::{Engine, explain, is_podman};
 
     let ask = async {
         let engine = Engine::default();
         let client = engine.client().await?;
         let info = client.info().await.map_err(|error| explain(&error))?;
         Ok(EngineFacts {
+            is_podman: is_podman().await.map_err(|error| error.to_string())?,
             version: info.server_version.unwrap_or_default(),
             storage_driver: info.driver.unwrap_or_default(),
         })

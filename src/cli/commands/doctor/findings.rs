@@ -31,6 +31,7 @@ pub(super) struct Finding {
 /// What is known about the Docker engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EngineFacts {
+    pub(super) is_podman: bool,
     pub(super) version: String,
     pub(super) storage_driver: String,
 }
@@ -164,7 +165,8 @@ pub(super) struct Facts {
 /// Judges the facts, in the order in which the command prints them.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(facts.engine.as_ref().map(engine));
+    let is_node = matches!(facts.certificate, Ok(Some(_)));
+    findings.extend(facts.engine.as_ref().map(|one| engine(one, is_node)));
     findings.push(cgroups(&facts.cgroups));
     let is_running = matches!(facts.cluster, ClusterState::Running(_));
     findings.extend(facts.ports.iter().map(|one| port(one, is_running)));
@@ -216,12 +218,25 @@ fn failure(check: &'static str, text: impl Into<String>, remedy: impl Into<Strin
     Finding { check, level: Level::Failure, text: text.into(), remedy: Some(remedy.into()) }
 }
 
-fn engine(engine: &Result<EngineFacts, String>) -> Finding {
+fn engine(engine: &Result<EngineFacts, String>, is_node: bool) -> Finding {
     match engine {
-        Ok(EngineFacts { version, storage_driver }) => {
-            let text = format!("Docker {version} with the storage driver {storage_driver}");
+        Ok(EngineFacts { is_podman: true, version, .. }) if is_node => warning(
+            "engine",
+            format!("on Podman {version}, containers do not reach the services of other machines by name"),
+            "give this node Docker, unless it stays the only machine of its cluster",
+        ),
+        Ok(EngineFacts { is_podman, version, storage_driver }) => {
+            let name = if *is_podman { "Podman" } else { "Docker" };
+            let text = format!("{name} {version} with the storage driver {storage_driver}");
             if SLOW_STORAGE_DRIVERS.contains(&storage_driver.as_str()) {
-                let remedy = "set \"storage-driver\": \"overlay2\" in /etc/docker/daemon.json, then `systemctl restart docker`. Images must be pulled again";
+                let remedy = match is_podman {
+                    true => {
+                        "choose the driver overlay, as `man containers-storage.conf` describes. Back up the volumes first"
+                    }
+                    false => {
+                        "set \"storage-driver\": \"overlay2\" in /etc/docker/daemon.json, then `systemctl restart docker`. Images must be pulled again"
+                    }
+                };
                 return warning("engine", format!("{text}, which is slow"), remedy);
             }
             ok("engine", text)
@@ -429,9 +444,17 @@ mod tests {
         }
     }
 
+    fn docker(storage_driver: &str) -> EngineFacts {
+        EngineFacts {
+            is_podman: false,
+            version: "27.0".to_owned(),
+            storage_driver: storage_driver.to_owned(),
+        }
+    }
+
     fn healthy() -> Facts {
         let now = Timestamp::from_nanos(1_700_000_000_000_000_000);
-        let engine = EngineFacts { version: "27.0".to_owned(), storage_driver: "overlay2".to_owned() };
+        let engine = docker("overlay2");
         let port =
             PortFacts { port: 5050, purpose: "Mesos API", option: "master-addr", state: PortState::Mesita };
         Facts {
@@ -473,13 +496,24 @@ mod tests {
     }
 
     #[test]
+    fn podman_is_a_problem_only_for_a_node() {
+        let podman = |driver| Ok(EngineFacts { is_podman: true, ..docker(driver) });
+        assert_eq!(found(|facts| facts.engine = Some(podman("overlay"))), [("engine", Level::Warning)]);
+        let on_laptop =
+            |facts: &mut Facts| (facts.engine, facts.certificate) = (Some(podman("overlay")), Ok(None));
+        assert_eq!(found(on_laptop), NOTHING);
+        let slow = engine(&podman("vfs"), false);
+        assert!(slow.text.starts_with("Podman "), "{slow:?}");
+        assert!(slow.remedy.is_some_and(|remedy| !remedy.contains("docker")));
+    }
+
+    #[test]
     fn problems_of_the_machine_are_found() {
         use Level::{Failure, Warning};
 
         let no_engine = |problem: &str| Some(Err(problem.to_owned()));
         assert_eq!(found(|facts| facts.engine = no_engine("no such file")), [("engine", Warning)]);
-        let slow = EngineFacts { version: "27.0".to_owned(), storage_driver: "vfs".to_owned() };
-        assert_eq!(found(|facts| facts.engine = Some(Ok(slow))), [("engine", Warning)]);
+        assert_eq!(found(|facts| facts.engine = Some(Ok(docker("vfs")))), [("engine", Warning)]);
         assert_eq!(found(|facts| facts.cgroups.missing = vec!["memory"]), [("cgroups", Warning)]);
         assert_eq!(found(|facts| facts.cgroups.has_groups = false), [("cgroups", Warning)]);
         let program = |name: &str| PortState::Program(name.to_owned());
