@@ -12,6 +12,7 @@ use mesita_master::core::ConnId;
 use mesita_registry::core::{Change, Command, Standing, State};
 
 use super::history::History;
+use super::kills::{KillExcuses, Kills};
 use super::moves::Volumes;
 use super::offers::OfferTracker;
 use super::project_history::ProjectHistory;
@@ -40,6 +41,7 @@ pub(super) struct Checker {
     removed: BTreeSet<FrameworkId>,
     pub(super) offers: OfferTracker,
     history: History,
+    kills: Kills,
     pub(super) project: ProjectHistory,
     pub(super) volumes: Volumes,
     pub(super) replicas: super::replicas::Replicas,
@@ -214,15 +216,19 @@ impl Checker {
 
     /// An agent gets the order to kill a task. What the scheduler learns while a slow disk delays the signal does not count
     /// against its decision.
-    pub(super) fn kill_received(&mut self, kill: &agent_protocol::KillTask) {
-        self.history.kill_received(&TaskId::new(&kill.task_id.value));
-        self.replicas.kill_received(&kill.task_id.value);
+    pub(super) fn kill_received(&mut self, kill: &agent_protocol::KillTask, life: u64) {
+        let task = TaskId::new(&kill.task_id.value);
+        let (was_starting, was_unrecorded) =
+            (!self.history.is_known_to_run(&task), !self.replicas.is_recorded(&task));
+        self.kills.received(task, life, KillExcuses { was_starting, was_unrecorded });
     }
 
     /// An agent asks a task of a service to end.
     pub(super) fn service_task_killed(&mut self, task: &TaskId, now: Mono) {
-        if let Some(problem) = self.history.killed(task, now).or_else(|| self.replicas.signalled(task)) {
-            self.problems.push(problem);
+        let excuses = self.kills.signalled(task);
+        self.problems.extend(self.history.killed(task, excuses.was_starting, now));
+        if !excuses.was_unrecorded {
+            self.problems.extend(self.replicas.signalled(task));
         }
     }
 

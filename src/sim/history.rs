@@ -79,8 +79,6 @@ pub(super) struct History {
     upgraded: BTreeMap<String, Mono>,
     /// The statuses of each task that its scheduler has seen, as far as the agents know.
     seen: BTreeMap<TaskId, BTreeSet<Vec<u8>>>,
-    /// The tasks that were not known to run when their agent got their kill.
-    killed_while_starting: BTreeSet<TaskId>,
     /// Tasks of each app that were asked to end and have not ended yet.
     ending: BTreeMap<String, BTreeSet<TaskId>>,
     /// When an agent was last lost, or recorded as lost.
@@ -337,21 +335,15 @@ impl History {
         }
     }
 
-    fn is_known_to_run(&self, task: &TaskId) -> bool {
+    pub(super) fn is_known_to_run(&self, task: &TaskId) -> bool {
         self.seen.get(task).is_some_and(|seen| seen.len() >= HEALTHY_STATUSES)
-    }
-
-    pub(super) fn kill_received(&mut self, task: &TaskId) {
-        if !self.is_known_to_run(task) {
-            self.killed_while_starting.insert(task.clone());
-        }
     }
 
     /// An agent asks a task of a service to end. Returns a description if nothing explains that. There are five
     /// explanations: the app was scaled down after the task was planned; an agent was lost, and the task replaced one
     /// that came back; its volumes move; the app was upgraded; or an agent was drained. An upgrade must leave enough other
     /// instances, and a drain all.
-    pub(super) fn killed(&mut self, task: &TaskId, now: Mono) -> Option<String> {
+    pub(super) fn killed(&mut self, task: &TaskId, was_starting: bool, now: Mono) -> Option<String> {
         let (app, planned) = self.apps.get(task.as_str())?;
         let ending = self.ending.entry(app.clone()).or_default();
         let is_first = ending.insert(task.clone());
@@ -382,7 +374,7 @@ impl History {
                 "{task} of {app} is killed by {cause}: {left} instances are left, but {least} must stay"
             );
             // An upgrade may always end a task that is not known to run.
-            let was_well = self.is_known_to_run(task) && !self.killed_while_starting.contains(task);
+            let was_well = self.is_known_to_run(task) && !was_starting;
             // Tasks that share a directory on their machine all end before their successors start.
             // Tasks that run once end at any time. A task with volumes ends before its successor can use them.
             let is_free = !has_data(app) && !has_volumes(app) && !has_named_volume(app) && !runs_once(app);

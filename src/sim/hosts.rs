@@ -211,7 +211,9 @@ impl World {
             if self.agents[host].machine.accepts_term(term, now) {
                 match &*message {
                     to_agent::Message::Acknowledge(status) => self.checker.seen(status),
-                    to_agent::Message::KillTask(kill) => self.checker.kill_received(kill),
+                    to_agent::Message::KillTask(kill) => {
+                        self.checker.kill_received(kill, self.agents[host].life)
+                    }
                     _ => {}
                 }
                 self.agent(host, AgentInput::Master(message));

@@ -1,8 +1,50 @@
 //! Checks that agents end tasks and executors only for a reason.
 
+use std::collections::BTreeMap;
+
 use mesita_base::id::{ExecutorId, FrameworkId, TaskId};
 
 use super::world::World;
+
+/// What allowed the kill of a task when its agent got the order.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct KillExcuses {
+    /// The scheduler did not know that the task runs.
+    pub(super) was_starting: bool,
+    /// The task did not count as a running replica.
+    pub(super) was_unrecorded: bool,
+}
+
+/// The kill of a task, as its agent got it.
+#[derive(Debug, Default)]
+struct Kill {
+    /// The life of that agent.
+    life: u64,
+    is_signalled: bool,
+    excuses: KillExcuses,
+}
+
+/// The kills that agents have got.
+#[derive(Debug, Default)]
+pub(super) struct Kills(BTreeMap<TaskId, Kill>);
+
+impl Kills {
+    /// Notes an order. A crash can lose a kill before its signal, so the next order needs excuses of its own.
+    pub(super) fn received(&mut self, task: TaskId, life: u64, excuses: KillExcuses) {
+        let kill = self.0.entry(task).or_default();
+        if kill.life != life && !kill.is_signalled {
+            *kill = Kill { life, ..Kill::default() };
+        }
+        kill.excuses.was_starting |= excuses.was_starting;
+        kill.excuses.was_unrecorded |= excuses.was_unrecorded;
+    }
+
+    pub(super) fn signalled(&mut self, task: &TaskId) -> KillExcuses {
+        let kill = self.0.entry(task.clone()).or_default();
+        kill.is_signalled = true;
+        kill.excuses
+    }
+}
 
 impl World {
     /// An agent asks a task to end. Its scheduler must have wanted that, or another task of its group has failed or

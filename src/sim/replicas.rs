@@ -3,7 +3,7 @@
 //! The rule: no replica gets its stop signal while another one is down because of such a signal. Crashes do not count, because the
 //! leader may not have heard of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mesita_api::projects::{Apply, ProjectChange, Rollback, Selection};
 use mesita_api::replicas::REPLICA;
@@ -37,8 +37,6 @@ pub(super) fn drawn_change(draw: u64) -> ProjectChange {
 pub(super) struct Replicas {
     /// The app of each recorded task. The cluster has given up all others.
     recorded: BTreeMap<String, String>,
-    /// The tasks that were not recorded when their agent got their kill.
-    killed_unrecorded: BTreeSet<String>,
     /// By app: the task that has got its signal, until a successor starts.
     stopped: BTreeMap<String, TaskId>,
     /// Number of planned stops.
@@ -64,16 +62,13 @@ impl Replicas {
             .retain(|_, earlier| earlier.as_str().split('.').next() != task.as_str().split('.').next());
     }
 
-    pub(super) fn kill_received(&mut self, task: &str) {
-        if !self.recorded.contains_key(task) {
-            self.killed_unrecorded.insert(task.to_owned());
-        }
+    pub(super) fn is_recorded(&self, task: &TaskId) -> bool {
+        self.recorded.contains_key(task.as_str())
     }
 
     /// A task gets its stop signal. Returns a description if that breaks the rule.
     pub(super) fn signalled(&mut self, task: &TaskId) -> Option<String> {
-        let app =
-            self.recorded.get(task.as_str()).filter(|_| !self.killed_unrecorded.contains(task.as_str()))?;
+        let app = self.recorded.get(task.as_str())?;
         self.stops += u64::from(self.stopped.insert(app.clone(), task.clone()).is_none());
         let other = self.stopped.values().find(|other| *other != task)?;
         Some(format!("{task} is stopped, although the stopped replica {other} has no successor yet"))
