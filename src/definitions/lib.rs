@@ -10,6 +10,7 @@ mod constraints;
 mod containers;
 #[cfg(test)]
 mod definitions_tests;
+mod deploy_clock;
 mod error;
 pub mod files;
 mod group_documents;
@@ -32,6 +33,7 @@ mod ports;
 mod projects;
 mod replicated;
 mod reservations;
+pub mod routes;
 mod secrets;
 mod service_ports;
 mod sizes;
@@ -52,6 +54,7 @@ pub use coexist::{
 };
 pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};
+pub use deploy_clock::{DeployClock, STOPPING_TASKS, StoppingTasks};
 pub use error::{DecodeError, DependencyError, FileError, NameError};
 pub use group_documents::GroupDocument;
 pub use groups::{
@@ -59,7 +62,7 @@ pub use groups::{
     role_of_group,
 };
 pub use health_checks::{CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec, HealthProbe};
-pub use images::{ImageChange, Images, MAX_IMAGES, StoredImage};
+pub use images::{ImageChange, Images, ImagesInUse, MAX_IMAGES, StoredImage};
 pub use labels::{Dependency, DependencyCondition, RestartPolicy};
 pub use merge::merge;
 pub use operations::{OperationRecord, Operations, OperationsUpdate};

@@ -56,6 +56,12 @@ pub struct UsedPort {
 }
 
 impl UsedPort {
+    /// A TCP port at one address of the host, or at all.
+    #[must_use]
+    pub fn tcp(address: Option<IpAddr>, number: u16) -> Self {
+        Self { number: number.into(), protocols: Protocols::Tcp, address }
+    }
+
     /// Whether two instances on one machine cannot use both.
     #[must_use]
     pub fn collides(&self, other: &Self) -> bool {

@@ -86,6 +86,9 @@ pub struct ReleaseOrder {
     /// Set if the request has a minimal run time: the apps that must complete or run for a while, each with that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probation_ms: Option<BTreeMap<String, u64>>,
+    /// The time that its client waits for it. After that, it no longer keeps other releases out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_seconds: Option<u64>,
     /// Who asked for it.
     pub author: String,
     /// What it changes, for people.

@@ -23,7 +23,8 @@ use crate::discovery::{EndpointPort, TaskPort};
 pub struct IngressState {
     /// The id of the service framework. Only its tasks get requests.
     pub framework_id: String,
-    /// The routes. No two have the same host and path.
+    /// The routes. Several have the same host and path while one app takes over from another: the first with a ready
+    /// instance counts.
     pub routes: Vec<Route>,
     /// The certificates. If two are valid for the same name, the first counts.
     pub certificates: Vec<Certificate>,

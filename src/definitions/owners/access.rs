@@ -6,6 +6,7 @@ use mesita_api::ApiError;
 use mesita_api::project_scope::{ProjectOwnership, ProjectScope};
 
 use super::records::{Kind, Owners, owner_of, routes_of, stored, used_by};
+use crate::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 use crate::{AppSpec, State, project_group};
 
 /// The things of one project in a state: those that it owns, and the free names that it may take.
@@ -61,6 +62,10 @@ impl ProjectAccess {
             return Err(ApiError::Forbidden(self.scope().refusal(app.id())));
         }
         self.scope().check_app(&app.definition).map_err(ApiError::Forbidden)?;
+        if self.takes_routes(app) {
+            let refusal = self.scope().refusal("the routes of another service");
+            return Err(ApiError::Forbidden(format!("{refusal}. Deploy {} with an admin token", app.id())));
+        }
         let foreign = used_by(app).into_iter().find(|(kind, name)| match kind {
             Kind::Group => false,
             Kind::Host => !self.has_host(name) && !self.has_shared_routes(app, name),
@@ -70,6 +75,16 @@ impl ProjectAccess {
         let refusal = self.scope().refusal(&format!("the {}", kind.key(&name)));
         let remedy = format!("Use another name, or deploy {} with an admin token", app.id());
         Err(ApiError::Forbidden(format!("{refusal}: it has another owner. {remedy}")))
+    }
+
+    /// Whether an app would overtake another one that has the same route. It may keep what an admin has given it.
+    fn takes_routes(&self, app: &AppSpec) -> bool {
+        let labels = &app.definition.labels;
+        let is_new = |time: &String| {
+            let before = stored(&self.state, app.id());
+            before.is_none_or(|before| before.definition.labels.get(ROUTES_TAKEN_AT) != Some(time))
+        };
+        labels.contains_key(TAKES_ROUTES_FROM) || labels.get(ROUTES_TAKEN_AT).is_some_and(is_new)
     }
 
     fn owners(&self) -> &Owners {

@@ -125,6 +125,23 @@ fn a_name_that_fits_two_projects_stays_with_the_first_also_after_its_removal() {
 }
 
 #[test]
+fn only_an_admin_takes_routes_from_another_project() {
+    use crate::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
+    let labelled = |name: &str, value: &str| {
+        let mut web = app("shop", "web", &["host shop.example"]);
+        web["labels"][name] = json!(value);
+        web
+    };
+    let cluster = Cluster::with(&[labelled(ROUTES_TAKEN_AT, "1")]);
+    for (name, value, is_allowed) in
+        [(ROUTES_TAKEN_AT, "1", true), (ROUTES_TAKEN_AT, "2", false), (TAKES_ROUTES_FROM, "blog", false)]
+    {
+        let web = AppSpec::of_version(&version(&labelled(name, value))).expect("an app");
+        assert_eq!(cluster.access("shop").check_app(&web).is_ok(), is_allowed, "{name}={value}");
+    }
+}
+
+#[test]
 fn the_logs_of_a_removed_app_keep_their_owner() {
     let of_admin = |id: &str| json!({ "id": id, "cmd": "x" });
     let mut cluster = Cluster::with(&[of_admin("/my-blog/early")]);

@@ -1,13 +1,13 @@
 //! Derives the routes of a cluster from its apps, and the certificates for them from its secrets.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use mesita_api::config::{HTTP_PORT, HTTPS_PORT};
-use mesita_api::ingress::labels::{self, Backend, BackendPort};
+use mesita_api::ingress::labels::{Backend, BackendPort};
 use mesita_api::ingress::{Certificate, IngressState, Route};
-use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::Timestamp;
+use mesita_definitions::routes::{RequestedRoutes, RouteRank, is_http_proxy, route_rank};
 use mesita_definitions::{AppEntry, AppSpec, AppVersion, State, ids};
 
 use super::certificate::ServerCertificate;
@@ -24,18 +24,19 @@ const MAX_CERTIFICATE_BYTES: usize = 8 << 20;
 pub(crate) struct AppRoutes {
     state: State,
     /// Only the apps that have a label of the ingress in some version. The versions are in the order of time.
-    apps: BTreeMap<String, BTreeMap<i64, VersionRoutes>>,
+    apps: BTreeMap<String, BTreeMap<i64, RequestedRoutes>>,
     /// The apps that need port 80 or 443 of their machines. `None` while no app has routes, which saves reading them all.
     other_proxies: Option<BTreeSet<String>>,
 }
 
-/// What a version of an app asks for.
-#[derive(Clone, Debug, Default)]
-struct VersionRoutes {
-    backends: Vec<Backend>,
-    problems: Vec<String>,
-    /// The routes of a replica belong to its whole service.
-    replica_set_id: Option<String>,
+/// A route that a version of an app asks for.
+struct Claim {
+    rank: RouteRank,
+    /// Keeps the routes of an app in the order of its labels. The first one also serves its local name.
+    position: usize,
+    route: Route,
+    /// What the labels say about redirects.
+    redirects: Option<bool>,
 }
 
 /// A certificate among the secrets.
@@ -101,7 +102,8 @@ impl AppRoutes {
     pub(crate) fn plan(&self, inputs: Inputs<'_>) -> Plan {
         let mut plan = Plan::default();
         let mut used = BTreeSet::new();
-        for (mut route, redirects) in self.routes(inputs, &mut plan.problems) {
+        let claims = self.claims(inputs, &mut plan.problems);
+        for Claim { mut route, redirects, .. } in granted(claims, &mut plan.problems) {
             let found = best_certificate(&route.host, inputs);
             used.extend(found.map(|(secret, _)| secret));
             let is_current = |(secret, stored): (&String, &StoredCertificate), directory| match is_own(secret)
@@ -129,9 +131,8 @@ impl AppRoutes {
         plan
     }
 
-    /// The routes, each with what its labels say about redirects. Of two apps that ask for the same route, the one
-    /// that has asked for longer keeps it.
-    fn routes(&self, inputs: Inputs<'_>, problems: &mut BTreeSet<String>) -> Vec<(Route, Option<bool>)> {
+    /// What the versions in use ask for.
+    fn claims(&self, inputs: Inputs<'_>, problems: &mut BTreeSet<String>) -> Vec<Claim> {
         let has_local_names = inputs.has_local_names;
         let other_proxy = self.other_proxies.iter().flatten().next().filter(|_| inputs.has_default_ports);
         let mut claims = Vec::new();
@@ -142,57 +143,40 @@ impl AppRoutes {
                 .and_then(|version| version.replica_set_id.as_ref())
                 .unwrap_or(app);
             let local_name = format!("{}.localhost", ids::reversed(owner));
+            let current = versions.keys().next_back();
             for (time, version) in self.versions_in_use(app, versions) {
                 problems
                     .extend(version.problems.iter().map(|problem| format!("the app {app} has {problem}")));
-                for (backend, (host, path)) in with_routes(version) {
+                for (backend, (host, path)) in version.routes() {
                     if other_proxy.is_some_and(|proxy| leaves_to(proxy, backend, problems)) {
                         continue;
                     }
-                    let has_it =
-                        |other: &VersionRoutes| with_routes(other).any(|(_, route)| route == (host, path));
-                    let earlier = versions.range(..time).rev().take_while(|(_, other)| has_it(other));
-                    let since = earlier.last().map_or(time, |(since, _)| *since);
+                    let history = versions.range(..=time).rev().map(|(time, version)| (*time, version));
+                    let Some(mut rank) = route_rank(history, (host, path)) else { continue };
+                    rank.is_leaving |= current != Some(&time);
                     if has_local_names || host != local_name {
                         let local_name = has_local_names.then(|| local_name.clone());
                         let (host, path, app) = (host.to_owned(), path.to_owned(), owner.clone());
-                        claims.push((
-                            since,
-                            Route { host, path, app, local_name, ..Route::default() },
-                            backend.redirects,
-                        ));
+                        let route = Route { host, path, app, local_name, ..Route::default() };
+                        claims.push(Claim {
+                            rank,
+                            position: claims.len(),
+                            route,
+                            redirects: backend.redirects,
+                        });
                     }
                 }
             }
         }
-        // The sort is stable, so the current version of an app stays before its earlier ones.
-        claims.sort_by_key(|(since, ..)| *since);
-        let mut owners = BTreeMap::new();
-        let mut routes = Vec::new();
-        for (_, route, redirects) in claims {
-            let Route { host, path, app, .. } = route.clone();
-            match owners.get(&(host.clone(), path.clone())) {
-                None => {
-                    owners.insert((host, path), app);
-                    routes.push((route, redirects));
-                }
-                Some(owner) if *owner == app => {}
-                Some(owner) => {
-                    problems.insert(format!(
-                        "the app {app} gets no requests for {host}{path}, because {owner} has this route; remove it from one of them"
-                    ));
-                }
-            }
-        }
-        routes
+        claims
     }
 
     /// The current version of an app, then those that instances still run.
     fn versions_in_use<'a>(
         &self,
         app: &str,
-        versions: &'a BTreeMap<i64, VersionRoutes>,
-    ) -> impl Iterator<Item = (i64, &'a VersionRoutes)> {
+        versions: &'a BTreeMap<i64, RequestedRoutes>,
+    ) -> impl Iterator<Item = (i64, &'a RequestedRoutes)> {
         let (instances, prefix) = (self.state.instances(), task_prefix(app));
         let own = instances.keys_after(&prefix).take_while(|id| id.starts_with(&prefix));
         let mut times: BTreeSet<i64> = own.filter_map(|id| Some(instances.get(id)?.version_ns)).collect();
@@ -234,19 +218,42 @@ impl Plan {
     }
 }
 
+/// The claims that count, the oldest first. Of several for one route, the lowest rank gets it. The apps from which that one takes
+/// the route over follow it, and get requests while it has no ready instance.
+fn granted(mut claims: Vec<Claim>, problems: &mut BTreeSet<String>) -> Vec<Claim> {
+    claims.sort_by_key(|claim| claim.rank);
+    let mut by_route: BTreeMap<(String, String), Vec<Claim>> = BTreeMap::new();
+    for claim in claims {
+        let Route { host, path, app, .. } = &claim.route;
+        let granted = by_route.entry((host.clone(), path.clone())).or_default();
+        match granted.first() {
+            _ if granted.iter().any(|other| other.route.app == *app) => {}
+            Some(holder) if claim.rank.claimed_at_ns() >= holder.rank.claimed_at_ns() => {
+                let holder = &holder.route.app;
+                if !claim.rank.is_leaving {
+                    problems.insert(format!(
+                        "the app {app} gets no requests for {host}{path}, because {holder} has this route; remove it from one of them"
+                    ));
+                }
+            }
+            _ => granted.push(claim),
+        }
+    }
+    let mut routes: Vec<Vec<Claim>> = by_route.into_values().collect();
+    for claims in &mut routes {
+        claims.sort_by_key(|claim| Reverse(claim.rank.claimed_at_ns()));
+    }
+    routes.sort_by_key(|claims| claims.first().map(|claim| (claim.rank.claimed_at_ns(), claim.position)));
+    routes.into_iter().flatten().collect()
+}
+
 /// The beginning of the ids of an app's instances and tasks.
 pub(crate) fn task_prefix(app: &str) -> String {
     format!("{}.instance-", ids::safe(app))
 }
 
-/// Whether an app serves HTTP or HTTPS at the ports of its machine. marathon-lb often does without declaring them.
 fn is_proxy(version: &AppVersion) -> bool {
-    let Ok(spec) = AppSpec::of_version(version) else { return false };
-    let docker = spec.definition.container.as_ref().and_then(|container| container.docker.as_ref());
-    let has_port =
-        spec.fixed_ports().any(|port| [HTTP_PORT, HTTPS_PORT].map(u32::from).contains(&port.number));
-    spec.definition.instances > 0
-        && (has_port || docker.is_some_and(|docker| docker.image.contains("marathon-lb")))
+    AppSpec::of_version(version).is_ok_and(|app| is_http_proxy(&app))
 }
 
 /// Whether the routes of a backend belong to another proxy, which the ingress must not displace. A label with the number
@@ -263,42 +270,11 @@ fn leaves_to(proxy: &str, backend: &Backend, problems: &mut BTreeSet<String>) ->
     is_left
 }
 
-fn with_routes(version: &VersionRoutes) -> impl Iterator<Item = (&Backend, (&str, &str))> {
-    version.backends.iter().flat_map(|backend| backend.routes().map(move |route| (backend, route)))
-}
-
-fn read_versions(entry: &AppEntry, known: &BTreeMap<i64, VersionRoutes>) -> BTreeMap<i64, VersionRoutes> {
+fn read_versions(entry: &AppEntry, known: &BTreeMap<i64, RequestedRoutes>) -> BTreeMap<i64, RequestedRoutes> {
     let read = |version: &AppVersion| {
-        known.get(&version.version_ns).cloned().unwrap_or_else(|| read_version(version))
+        known.get(&version.version_ns).cloned().unwrap_or_else(|| RequestedRoutes::of_version(version))
     };
     entry.versions().map(|version| (version.version_ns, read(version))).collect()
-}
-
-/// Whether a definition can have labels of the ingress. This is much faster than parsing it.
-fn mentions_labels(version: &AppVersion) -> bool {
-    std::str::from_utf8(&version.definition).is_ok_and(|text| text.contains("\"HAPROXY_"))
-}
-
-fn read_version(version: &AppVersion) -> VersionRoutes {
-    let mut routes = VersionRoutes::default();
-    let spec = mentions_labels(version).then(|| AppSpec::of_version(version).ok()).flatten();
-    let Some(spec) = spec.filter(|spec| !spec.definition.labels.contains_key(ONE_OFF)) else { return routes };
-    routes.replica_set_id = spec.replica_set_id().map(str::to_owned);
-    for read in labels::read(spec.definition.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-    {
-        match read {
-            Ok(_) if spec.pod.is_some() => routes.problems.push("no route, because it is a pod".to_owned()),
-            Ok(Backend { port: BackendPort::Index(index), .. }) if index >= spec.ports.len() => {
-                let label = labels::name(index, labels::BACKEND_PORT);
-                routes
-                    .problems
-                    .push(format!("no port with the index {index}; add the port, or the label {label}"));
-            }
-            Ok(backend) => routes.backends.push(backend),
-            Err(error) => routes.problems.push(format!("a wrong label {error}")),
-        }
-    }
-    routes
 }
 
 fn is_own(secret: &str) -> bool {
@@ -308,7 +284,7 @@ fn is_own(secret: &str) -> bool {
 /// Orders certificates, the best first: valid ones, those of the operator, those that last longer.
 fn rank((secret, stored): (&String, &StoredCertificate), now: Timestamp) -> impl Ord + use<> {
     let ServerCertificate { not_before, not_after, .. } = stored.parsed;
-    (now > not_after || now < not_before, !is_own(secret), std::cmp::Reverse(not_after))
+    (now > not_after || now < not_before, !is_own(secret), Reverse(not_after))
 }
 
 fn best_certificate<'a>(host: &str, inputs: Inputs<'a>) -> Option<(&'a String, &'a StoredCertificate)> {

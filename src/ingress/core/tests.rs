@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use mesita_base::time::Timestamp;
+use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
 use mesita_definitions::{AppVersion, Command, Instance, Reply, State, UnknownKeys, read};
 use serde_json::{Value, json};
 
@@ -123,6 +124,32 @@ fn a_former_route_stays_while_an_instance_serves_it() {
     assert_eq!(cluster.routes(), ["old.example /web", "new.example /web"]);
     cluster.apply(Command::Forget { instance_id });
     assert_eq!(cluster.routes(), ["new.example /web"]);
+}
+
+#[test]
+fn a_successor_comes_first_and_the_app_that_had_the_route_follows() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("/web", &host("a.example"));
+    cluster.deploy("/site", &host("a.example"));
+    cluster.deploy("/web", &json!({ "HAPROXY_0_VHOST": "a.example", REMOVED_BY_RELEASE: "2" }));
+    assert_eq!(cluster.routes(), ["a.example /site", "a.example /web"]);
+    cluster.deploy("/new", &json!({ "HAPROXY_0_VHOST": "a.example", ROUTES_TAKEN_AT: "4" }));
+    assert_eq!(cluster.routes(), ["a.example /new", "a.example /site", "a.example /web"]);
+    assert_eq!(cluster.plan(None, 2030).problems.len(), 0);
+    cluster.deploy("/web", &json!({ "HAPROXY_0_VHOST": "a.example", ROUTES_TAKEN_AT: "5" }));
+    assert_eq!(cluster.routes()[0], "a.example /web");
+}
+
+#[test]
+fn an_old_instance_does_not_keep_a_route_from_the_app_that_asks_for_it_now() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("/web", &host("a.example"));
+    let (instance_id, app_id) = ("web.instance-1".to_owned(), "/web".to_owned());
+    let instance = Instance { instance_id, app_id, version_ns: 1, ..Default::default() };
+    cluster.apply(Command::RecordInstance(Box::new(instance)));
+    cluster.deploy("/web", &json!({}));
+    cluster.deploy("/site", &host("a.example"));
+    assert_eq!(cluster.routes(), ["a.example /site", "a.example /web"]);
 }
 
 #[test]

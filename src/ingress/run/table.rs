@@ -139,7 +139,7 @@ impl TableBuilder {
         }
         let certificates = Arc::clone(&self.certificates);
         let mut table = Table { state: Arc::clone(&self.state), certificates, ..Table::default() };
-        let mut local = Vec::new();
+        let (mut local, mut unserved) = (Vec::new(), Vec::new());
         for route in &self.state.routes {
             let instances = self.instances_of(route, &mut table.instances);
             let awaits_primary =
@@ -157,10 +157,18 @@ impl TableBuilder {
                     turn: AtomicUsize::new(0),
                 })
             };
-            table.router.add(&route.host, &route.path, destination(route.redirects));
+            // A later entry for the same route may be that of a predecessor that still serves.
+            if instances.is_empty() {
+                unserved.push((route, destination(route.redirects)));
+            } else {
+                table.router.add(&route.host, &route.path, destination(route.redirects));
+            }
             local.extend(
                 route.local_name.as_deref().map(|name| (name, route.path.as_str(), destination(false))),
             );
+        }
+        for (route, destination) in unserved {
+            table.router.add(&route.host, &route.path, destination);
         }
         for (name, path, destination) in &local {
             table.router.add(name, path, Arc::clone(destination));

@@ -31,6 +31,19 @@ fn put(task: Endpoint) -> DirectoryChange {
 }
 
 #[tokio::test]
+async fn a_predecessor_serves_a_route_while_its_successor_has_no_ready_instance() {
+    let proxy = TestIngress::start(|_, _| {});
+    let (old, new) = (route(""), Route { app: "/shop/site".to_owned(), ..route("") });
+    let (of_old, of_new) = (echo().await, echo().await);
+    proxy.apply(vec![put(task(&old, of_old)), state(vec![new.clone(), old], |_| {})]).await;
+    for (is_ready, port) in [(false, of_old), (true, of_new), (false, of_old)] {
+        proxy.apply(vec![put(Endpoint { is_ready, ..task(&new, of_new) })]).await;
+        let response = proxy.send("GET /", "", "").await;
+        assert!(response.contains(&format!("instance {port}\n")), "{response}");
+    }
+}
+
+#[tokio::test]
 async fn requests_go_to_the_ready_instances_of_the_longest_path_in_turn() {
     let proxy = TestIngress::start(|_, _| {});
     let (web, api) =
