@@ -45,7 +45,8 @@ impl Load {
         (shares.max().unwrap_or(0), self.instances)
     }
 
-    fn lacks(self) -> Option<&'static str> {
+    /// The resource of which the machine has too little.
+    pub(crate) fn lacks(self) -> Option<&'static str> {
         (0..COUNTED.len()).find(|at| self.used[*at] > self.total[*at]).map(|at| ["CPUs", "memory"][at])
     }
 }

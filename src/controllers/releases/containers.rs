@@ -13,6 +13,26 @@ pub(super) fn name_of(app: &AppSpec) -> &str {
     }
 }
 
+/// The project of an app. `None` for one from a Marathon definition.
+pub(super) fn project_of(app: &AppSpec) -> Option<&str> {
+    app.definition.labels.get(PROJECT).map(String::as_str)
+}
+
+/// The id of an app, or the one that it shares with the other replicas of its service.
+pub(super) fn service_id(app: &AppSpec) -> &str {
+    app.replica_set_id().unwrap_or_else(|| app.id())
+}
+
+/// Names an app for the user of a project.
+pub(super) fn described(app: &AppSpec, own_project: &str) -> String {
+    let name = app.replica.as_ref().map_or_else(|| name_of(app), |replica| &replica.service);
+    match project_of(app) {
+        Some(project) if project == own_project => format!("the service {name}"),
+        Some(project) => format!("the service {name} of the project {project}"),
+        None => format!("the app {}", app.id()),
+    }
+}
+
 pub(super) fn is_one_off(app: &AppSpec) -> bool {
     app.definition.labels.contains_key(ONE_OFF)
 }

@@ -1,7 +1,8 @@
 //! Compose projects. Each change of one is a release, which the framework carries through without its client.
 //!
 //! 1. `planning` turns a request into one plan for the registry: new versions of
-//!    apps, and an order that says what the release must achieve. A dry run stops here.
+//!    apps, and an order that says what the release must achieve. `routes` and `ports` refuse what other services hold,
+//!    `ordering` and `renames` decide who waits for whom, and `locks` whether a running deployment gives way. A dry run stops here.
 //! 2. The service framework deploys these apps as any others. A stopped service is an app without instances.
 //! 3. `progress` looks at the open releases after each change. `verdict` says whether one has succeeded or failed, and `pruning`
 //!    has agents remove the containers, networks and volumes that the project no longer needs.
@@ -12,17 +13,25 @@
 //! A new leader finds the open releases in the registry, and goes on with them.
 
 mod containers;
+mod grace;
 mod history;
+mod inputs;
+mod locks;
 mod monitoring;
+mod ordering;
 mod planning;
+mod ports;
 mod probation;
 mod progress;
 mod pruning;
+mod renames;
 mod rollback;
+mod routes;
 mod start_stop;
 mod status;
 mod verdict;
 
 pub use containers::container_name;
+pub use inputs::{RestoredService, kept_images, restored_services};
 pub use planning::PlannedRelease;
 pub use progress::{OpenRelease, Releases};

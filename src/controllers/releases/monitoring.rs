@@ -1,6 +1,7 @@
 //! Monitored releases, which succeed only after their services have stayed healthy for a while, and always reach a verdict.
 //!
-//! The periods count on the clock of the leader, so a new leader begins them anew.
+//! The periods count on the clock of the leader, so a new leader begins them anew. The timeout limits the time in which the
+//! services are not ready, without that in which old instances use their grace periods.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use mesita_api::projects::{Apply, FailureCause, Monitoring, ReleaseFailure, ServiceAction, Verdict};
 use mesita_api::releases::{DEFAULT_MONITOR_PERIOD, monitor_ms, wants_rollback};
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, DeployClock};
 
 use super::containers::name_of;
 use super::history::{differences, recorded_services};
@@ -17,12 +18,14 @@ use super::progress::{OpenRelease, Releases};
 use crate::View;
 
 /// Time in which the services of a monitored release must become healthy, unless the request names one.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long a monitored release has been open, and how long its services have been healthy.
+/// How long a monitored release has waited for its services, and how long they have been healthy.
 #[derive(Debug)]
 pub(super) struct MonitorClock {
-    opened: Mono,
+    waited: DeployClock,
+    /// Whether all services were ready at the last check.
+    was_ready: bool,
     /// The monitored services that are as the release wants them, each with the time since which it is.
     healthy_since: BTreeMap<String, Mono>,
 }
@@ -72,7 +75,11 @@ impl Releases {
         if verdict.as_ref().is_some_and(|verdict| *verdict != Verdict::Succeeded) {
             return verdict;
         }
-        let new = || MonitorClock { opened: now.mono, healthy_since: BTreeMap::new() };
+        let new = || MonitorClock {
+            waited: DeployClock::new(now.mono),
+            was_ready: false,
+            healthy_since: BTreeMap::new(),
+        };
         let clock = self.clocks.entry(release.key()).or_insert_with(new);
         let mut is_stable = true;
         for (id, period_ms) in &monitoring.periods_ms {
@@ -88,7 +95,14 @@ impl Releases {
             is_stable &= !runs || now.mono.since(since) >= Duration::from_millis(*period_ms);
         }
         let timeout = monitoring.timeout_seconds.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
-        let is_late = now.mono.since(clock.opened) >= timeout;
+        if std::mem::replace(&mut clock.was_ready, verdict.is_some()) {
+            clock.waited.skip_to(now.mono);
+        }
+        let mut stopping = view.stopping_tasks_of_project(&release.project);
+        if let Some(seconds) = release.order.stop_timeout_seconds {
+            stopping.values_mut().for_each(|grace_seconds| *grace_seconds = seconds.into());
+        }
+        let is_late = clock.waited.read(&stopping, now.mono) >= timeout;
         match verdict {
             None if is_late => Some(Verdict::Failed(view.timeout_failure(release, timeout, now))),
             verdict => verdict.filter(|_| is_stable),

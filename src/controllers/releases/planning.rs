@@ -14,13 +14,15 @@ use mesita_api::projects::{
 use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
+use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 use mesita_definitions::{
-    AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
+    Action, AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
     ReleaseRecord, State, check_change, ids, new_version, project_group,
 };
 use serde_json::json;
 
-use super::containers::{is_one_off, name_of, scale_of};
+use super::containers::{is_one_off, name_of, scale_of, service_id};
+use super::locks::has_only_stale_locks;
 use crate::{View, plan};
 
 /// Number of releases of one project that may be without a verdict. More are refused.
@@ -41,7 +43,7 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) state: &'a State,
     pub(super) project: &'a str,
     now: Timestamp,
-    version_ns: i64,
+    pub(super) version_ns: i64,
     /// All apps before the change.
     pub(super) before: Apps,
     /// All apps after the change.
@@ -50,6 +52,8 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) order: ReleaseOrder,
     pub(super) actions: BTreeMap<String, ServiceAction>,
     pub(super) warnings: Vec<String>,
+    /// The project or app whose routes each service may take, by the id of the service.
+    pub(super) route_sources: BTreeMap<String, String>,
     /// The instances that a rollback leaves running.
     pub(super) survivors: Vec<Arc<Instance>>,
 }
@@ -60,6 +64,7 @@ impl View {
     ///
     /// # Errors
     /// The project does not exist, is being deleted, or the apps do not belong to it or do not fit together.
+    /// Another service has one of their routes or ports.
     pub fn plan_release(
         &self,
         state: &State,
@@ -89,6 +94,7 @@ impl View {
             order,
             actions,
             warnings,
+            route_sources: BTreeMap::new(),
             survivors: Vec::new(),
         };
         draft.check_turn(change)?;
@@ -104,8 +110,14 @@ impl View {
             ProjectChange::Delete(removal) => draft.remove_selected(removal, Operation::Delete),
             ProjectChange::Rollback(rollback) => draft.roll_back(rollback)?,
         }
-        let is_patient = matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn);
-        draft.finish(deployment_id, !is_patient)
+        draft.claim_routes()?;
+        draft.check_ports()?;
+        let acts_as_compose = matches!(change, ProjectChange::Apply(apply) if apply.stops_first);
+        let mut planned = draft.finish(deployment_id, acts_as_compose)?;
+        if matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn) {
+            planned.plan.force = has_only_stale_locks(state, project, &planned.plan, now);
+        }
+        Ok(planned)
     }
 }
 
@@ -151,6 +163,17 @@ impl ReleaseDraft<'_> {
         self.selected(None).into_iter().chain(new.cloned()).collect()
     }
 
+    /// The services that must reach the goal of the release, as they are after the change.
+    pub(super) fn started_services(&self) -> Vec<Arc<AppSpec>> {
+        let apps = self.order.started.iter().filter_map(|id| self.apps.get(id));
+        apps.filter(|app| !is_one_off(app)).cloned().collect()
+    }
+
+    /// Whether the release replaces the tasks of an app, or starts its first ones.
+    pub(super) fn is_renewed(&self, id: &str) -> bool {
+        self.versions.get(id).is_some_and(|version| version.last_config_change_ns == self.version_ns)
+    }
+
     pub(super) fn selected(&self, names: Option<&BTreeSet<String>>) -> Vec<Arc<AppSpec>> {
         let mut members = self.members();
         members.retain(|app| names.map_or_else(|| !is_one_off(app), |names| names.contains(name_of(app))));
@@ -160,10 +183,14 @@ impl ReleaseDraft<'_> {
     fn apply(&mut self, apply: &Apply) -> Result<(), MarathonError> {
         self.order.goal = apply.goal;
         self.order.stop_timeout_seconds = apply.stop_timeout_seconds;
+        self.order.timeout_seconds = apply.timeout_seconds;
         let mut replaced = Vec::new();
         for service in &apply.services {
-            let app = self.read(service)?;
+            let mut app = self.read(service)?;
             let id = app.id.clone();
+            if let Some(source) = app.labels.remove(TAKES_ROUTES_FROM) {
+                self.route_sources.insert(id.clone(), source);
+            }
             self.warnings.extend(self.view.backup_warnings(&app));
             if !self.order.started.insert(id.clone()) {
                 return Err(MarathonError::BadRequest(format!(
@@ -176,20 +203,13 @@ impl ReleaseDraft<'_> {
                 replaced.push(id);
             }
         }
-        // Docker Compose leaves the services alone that the user has not selected.
-        self.restart_followers(replaced, apply.stops_first);
         // A service may have fewer replicas than before, or may get or lose their identities.
         let applied = self.order.started.iter().filter_map(|id| self.apps.get(id));
         let counts: BTreeMap<String, u32> = applied
-            .map(|app| {
-                (
-                    app.replica_set_id().unwrap_or_else(|| app.id()).to_owned(),
-                    app.deploy.numbered_replicas.unwrap_or(0),
-                )
-            })
+            .map(|app| (service_id(app).to_owned(), app.deploy.numbered_replicas.unwrap_or(0)))
             .collect();
         for app in self.selected(None) {
-            let count = counts.get(app.replica_set_id().unwrap_or_else(|| app.id()));
+            let count = counts.get(service_id(&app));
             let is_surplus =
                 count.is_some_and(|count| app.replica.as_ref().is_none_or(|replica| replica.slot > *count));
             let is_orphan = apply.remove_all_but.as_ref().is_some_and(|names| !names.contains(name_of(&app)));
@@ -197,6 +217,8 @@ impl ReleaseDraft<'_> {
                 self.remove(&app);
             }
         }
+        // Docker Compose leaves the services alone that the user has not selected.
+        self.restart_followers(replaced, apply.stops_first);
         self.order.monitoring = self.monitoring(apply);
         self.order.probation_ms = self.probation_ms(apply);
         Ok(())
@@ -249,6 +271,7 @@ impl ReleaseDraft<'_> {
                 false
             }
         };
+        keep_route_marks(&mut app, stored.as_deref());
         if is_recreated || kept.hash.is_empty() {
             kept.hash = digest(&format!("{} {}", app.id, self.version_ns));
             (kept.inputs_hash, kept.restored_image) = (inputs_hash, restored_image);
@@ -309,10 +332,8 @@ impl ReleaseDraft<'_> {
                 if self.survivors.extract_if(.., |instance| instance.app_id == app.id()).count() > 0 {
                     replaced.push(app.id().to_owned());
                 }
-                let is_renewed = |version: &AppVersion| version.last_config_change_ns == self.version_ns;
                 let is_excluded = only_selected && !self.order.started.contains(app.id());
-                if app.instances() > 0 && !is_excluded && !self.versions.get(app.id()).is_some_and(is_renewed)
-                {
+                if app.instances() > 0 && !is_excluded && !self.is_renewed(app.id()) {
                     self.put(app.definition.clone(), app.kept.as_deref().cloned(), ServiceAction::Restart);
                     self.order.started.insert(app.id().to_owned());
                     replaced.push(app.id().to_owned());
@@ -364,10 +385,26 @@ impl ReleaseDraft<'_> {
         name
     }
 
-    fn finish(mut self, deployment_id: String, force: bool) -> Result<PlannedRelease, MarathonError> {
-        let groups = self.state.groups().created();
-        let changed = self.versions.keys().map(String::as_str);
-        check_change(&self.apps, groups, changed, std::iter::empty()).map_err(MarathonError::Invalid)?;
+    /// Sets or removes a label of the cluster's own, which replaces no task. A removed service stays removed in the draft.
+    pub(super) fn relabel(&mut self, app: &AppSpec, name: &str, value: Option<String>) {
+        let (id, mut definition) = (app.id().to_owned(), app.definition.clone());
+        definition.labels.remove(name);
+        definition.labels.extend(value.map(|value| (name.to_owned(), value)));
+        let latest = self.versions.get(&id).or_else(|| Some(&self.state.apps().get(&id)?.current));
+        let config_ns = latest.map_or(self.version_ns, |version| version.last_config_change_ns);
+        let encoded = json!(definition).to_string().into_bytes();
+        self.versions.insert(id.clone(), new_version(id.clone(), encoded, self.version_ns, config_ns));
+        if self.apps.get(&id).is_some() {
+            self.apps.insert(id, Arc::new(AppSpec::new(definition)));
+        }
+    }
+
+    /// The steps of the deployment that removes these apps, and changes the others.
+    fn steps(
+        &mut self,
+        removed: &[String],
+        acts_as_compose: bool,
+    ) -> Result<Vec<Vec<Action>>, MarathonError> {
         let kind = |version: &AppVersion| {
             let has_tasks = self.apps.get(&version.id).is_some_and(|app| app.instances() > 0);
             let is_replaced = version.last_config_change_ns == self.version_ns && has_tasks;
@@ -377,11 +414,34 @@ impl ReleaseDraft<'_> {
                 "ScaleApplication"
             }
         };
-        let kinds = self.versions.iter().map(|(id, version)| (id.clone(), kind(version))).collect();
-        let removed: Vec<String> = self.order.removed.iter().cloned().collect();
+        let staying = self.versions.iter().filter(|(id, _)| self.apps.get(id).is_some());
+        let mut kinds: BTreeMap<_, _> = staying.map(|(id, version)| (id.clone(), kind(version))).collect();
+        let mut ending = self.ending_data_users();
+        if !ending.is_empty() {
+            // These may have waited in the deployment that this one replaces.
+            for app in self.changing_services() {
+                kinds.entry(app.id().to_owned()).or_insert("ScaleApplication");
+            }
+        }
+        ending.extend_from_slice(removed);
+        let steps = plan(&self.apps, self.state.groups().created(), &kinds, &ending);
+        self.order_steps(steps, acts_as_compose)
+    }
+
+    fn finish(
+        mut self,
+        deployment_id: String,
+        acts_as_compose: bool,
+    ) -> Result<PlannedRelease, MarathonError> {
+        let groups = self.state.groups().created();
+        let changed = self.versions.keys().map(String::as_str);
+        check_change(&self.apps, groups, changed, std::iter::empty()).map_err(MarathonError::Invalid)?;
         self.order.changes = self.changes();
         let (number, definitions) =
             (self.state.projects().next_number(self.project), self.restorable_definitions());
+        let postponed = if acts_as_compose { BTreeSet::new() } else { self.postpone_removals(number) };
+        let removed: Vec<String> = self.order.removed.difference(&postponed).cloned().collect();
+        let steps = self.steps(&removed, acts_as_compose)?;
         let release = ReleaseRecord {
             number,
             time_ns: self.now.nanos(),
@@ -396,14 +456,16 @@ impl ReleaseDraft<'_> {
         let plan = Plan {
             deployment_id: deployment_id.clone(),
             version,
-            steps: plan(&self.apps, groups, &kinds, &removed),
+            steps,
             apps: self.versions.into_values().collect(),
             removed,
-            force,
+            force: true,
             create: false,
             group_changes: Some(GroupChanges::default()),
             release: Some(NewRelease { project: self.project.to_owned(), release, ends: None, kept_tasks }),
         };
+        // The replicas of a service have the same findings.
+        self.warnings.dedup();
         let receipt = Receipt {
             release: number,
             deployment_id,
@@ -415,6 +477,15 @@ impl ReleaseDraft<'_> {
             warnings: self.warnings,
         };
         Ok(PlannedRelease { plan, receipt })
+    }
+}
+
+/// Only the cluster sets these labels. A service that is applied keeps the routes that it has taken, and is no longer leaving.
+fn keep_route_marks(app: &mut App, stored: Option<&AppSpec>) {
+    app.labels.remove(REMOVED_BY_RELEASE);
+    app.labels.remove(ROUTES_TAKEN_AT);
+    if let Some(time) = stored.and_then(|stored| stored.definition.labels.get(ROUTES_TAKEN_AT)) {
+        app.labels.insert(ROUTES_TAKEN_AT.to_owned(), time.clone());
     }
 }
 
@@ -452,6 +523,8 @@ fn has_same_containers(stored: &App, app: &App) -> bool {
         let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
         let ignored = [DEPLOY_POLICY, BACKUPS, FAILURE_ACTION, MONITOR, SCHEDULE, KEPT_CONTAINER, DEPENDS_ON];
         essence.labels.retain(|name, _| !ignored.contains(&name.as_str()));
+        essence.labels.remove(ROUTES_TAKEN_AT);
+        essence.labels.remove(REMOVED_BY_RELEASE);
         essence
     };
     essence(stored) == essence(app)

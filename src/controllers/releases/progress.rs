@@ -42,6 +42,10 @@ pub struct Releases {
     /// The clocks of the open releases that are monitored.
     pub(super) clocks: BTreeMap<(String, u64), MonitorClock>,
     probations: BTreeMap<(String, u64), Probation>,
+    /// Since when the services that a release has yet to remove run beside healthy successors.
+    pub(super) overlaps: BTreeMap<(String, u64), Mono>,
+    /// Since when services of a release wait for each other's ports.
+    pub(super) port_swaps: BTreeMap<(String, u64), Mono>,
     /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
     /// gets this number first, the framework decides again.
     rollbacks: BTreeMap<(String, u64), u64>,
@@ -115,6 +119,8 @@ impl Releases {
                 if release.verdict.is_some() {
                     self.open.remove(&key);
                     self.clocks.remove(&key);
+                    self.overlaps.remove(&key);
+                    self.port_swaps.remove(&key);
                     self.rollbacks.remove(&key);
                 } else if release.number > known {
                     let (project, order) = (record.name.clone(), ReleaseOrder::of(release));
@@ -160,7 +166,11 @@ impl Releases {
             }
             None => view.verdict(release, &BTreeMap::new(), now),
         };
-        let verdict = match self.monitored(view, release, verdict, now) {
+        if verdict.is_none() {
+            self.free_swapped_ports(turn, release);
+        }
+        let verdict = self.monitored(view, release, verdict, now);
+        let verdict = match self.after_removals(turn, release, verdict) {
             Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
                 self.pruning.prune_for(turn, release)
             }

@@ -30,7 +30,7 @@ impl View {
             |id: &String| self.app(id).is_none_or(|app| app.instances() == 0 && app.is_stopped());
         let is_superseded = order.started.iter().any(is_stopped)
             || order.stopped.iter().any(|id| self.app(id).is_some_and(|app| app.instances() > 0))
-            || order.removed.iter().any(|id| self.app(id).is_some());
+            || order.removed.iter().any(|id| self.app(id).is_some() && !self.awaits_removal(id, release));
         // Docker Compose's commands wait for the containers, whichever command has defined them last.
         let is_redeployed = (order.goal == Goal::Settled || order.monitoring.is_some())
             && self
@@ -51,7 +51,8 @@ impl View {
             return Some(Verdict::Failed(failure));
         }
         let has_ended = |id: &String| self.statuses(id).next().is_none() && !self.has_unrecorded(id);
-        let is_done = order.stopped.iter().chain(&order.removed).all(has_ended)
+        let removed = order.removed.iter().filter(|id| !self.awaits_removal(id, release));
+        let is_done = order.stopped.iter().chain(removed).all(has_ended)
             && order
                 .started
                 .iter()

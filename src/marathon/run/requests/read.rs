@@ -6,7 +6,7 @@ use mesita_api::marathon::{
     Embed, Explanation, MarathonError, Request, Response, Selector, TaskOnAgent, TaskStatus,
 };
 use mesita_api::v1::TaskState;
-use mesita_definitions::Deployment;
+use mesita_definitions::{Deployment, STOPPING_TASKS};
 use mesita_registry::core::Standing;
 use serde_json::{Value, json};
 
@@ -54,7 +54,12 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         Request::Leader => json!({ "leader": context.address }),
         Request::Explain { id } => {
             find_service(context, &id, true)?;
-            json!(explanation(&id, context, &cluster_agents(context.registry)))
+            let mut document = json!(explanation(&id, context, &cluster_agents(context.registry)));
+            let stopping = context.core.view().stopping_tasks(&id);
+            if !stopping.is_empty() {
+                document[STOPPING_TASKS] = json!(stopping);
+            }
+            document
         }
         Request::ExplainAll => {
             let (ids, agents) = (context.state.apps().keys(), cluster_agents(context.registry));

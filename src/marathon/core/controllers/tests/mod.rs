@@ -1,9 +1,12 @@
 //! Tests of the controllers together with the services.
 
+mod addresses;
 mod autoscaling;
 mod backups;
+mod conflicts;
 mod copies;
 mod declared_backups;
+mod inputs;
 mod jobs;
 mod operations;
 mod probation;
@@ -12,3 +15,4 @@ mod releases;
 mod replicas;
 mod rollback;
 mod start_stop;
+mod timeouts;

@@ -1,0 +1,48 @@
+//! Finds the instances that use their grace periods. That time does not count against the timeout of a change.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mesita_api::task_labels::PROJECT;
+use mesita_base::time::seconds_capped;
+use mesita_definitions::{StoppingTasks, project_group};
+
+use crate::{InstanceView, View};
+
+impl View {
+    /// The old and the surplus tasks that are ending, and for which the change of an app may wait: those of its project, or else
+    /// those of its deployments.
+    #[must_use]
+    pub fn stopping_tasks(&self, id: &str) -> StoppingTasks {
+        if let Some(project) = self.app(id).and_then(|app| app.definition.labels.get(PROJECT)) {
+            return self.stopping_tasks_of_project(project);
+        }
+        let deployments = self.state().deployments().values().map(|deployment| deployment.affected());
+        let ids: BTreeSet<&str> = deployments.filter(|ids| ids.contains(id)).flatten().collect();
+        self.stopping_tasks_of(ids.into_iter())
+    }
+
+    pub(super) fn stopping_tasks_of_project(&self, project: &str) -> StoppingTasks {
+        self.stopping_tasks_of(self.apps_in(&project_group(project)))
+    }
+
+    fn stopping_tasks_of<'a>(&self, ids: impl Iterator<Item = &'a str>) -> StoppingTasks {
+        let mut stopping = StoppingTasks::new();
+        for id in ids {
+            let staying = self.statuses(id).filter(|one| !one.killing && !one.removal_proposed).count();
+            let has_surplus = self.app(id).is_none_or(|app| staying >= app.instances());
+            // A new task that ends because it is unhealthy speaks against the change, so its time counts.
+            let is_unwanted =
+                |one: &InstanceView<'_>| has_surplus || Some(one.instance.version_ns) < self.config_ns(id);
+            let is_ending = |one: &InstanceView<'_>| {
+                one.killing && !one.is_over && !one.is_unreachable && !one.is_one_off()
+            };
+            for status in self.statuses(id).filter(is_ending).filter(is_unwanted) {
+                let seconds = status.app.and_then(|app| app.definition.task_kill_grace_period_seconds);
+                let grace_period = seconds_capped(seconds.unwrap_or(0.0), Duration::MAX);
+                stopping.insert(status.instance.task_id.clone(), grace_period.as_secs());
+            }
+        }
+        stopping
+    }
+}

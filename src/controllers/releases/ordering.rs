@@ -1,0 +1,268 @@
+//! Services of one release that wait for each other, because a port or data moves from one to another.
+//!
+//! - A service that gets a port waits by itself until the old instance of the other one has ended. If services wait for each
+//!   other's ports, [`Releases::free_swapped_ports`] ends their old instances first.
+//! - Nothing keeps two services from mounting one volume, so [`ReleaseDraft::order_steps`] gives the service that gets the data
+//!   a later step of the deployment.
+//! - Any other circle would wait for ever, so `order_steps` refuses it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::marathon::MarathonError;
+use mesita_definitions::{Action, AppSpec, ids, needed_apps, project_group, shared_address, shared_data};
+
+use super::containers::name_of;
+use super::planning::ReleaseDraft;
+use super::progress::{OpenRelease, Releases};
+use crate::{Command, InstanceView, Turn, View};
+
+/// Time for which services that wait for each other's ports may find free ones on other machines.
+const PORT_SEARCH_TIME: Duration = Duration::from_secs(2);
+
+/// A service cannot start its new instances before another one has done something. Both are named by their ids.
+#[derive(Debug)]
+struct Wait {
+    service: String,
+    other: String,
+    cause: WaitCause,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum WaitCause {
+    /// The other one must have started.
+    Dependency,
+    /// An old instance of the other one has this port.
+    Port(u32),
+    /// An old instance of the other one uses this volume, path or address.
+    Data(String),
+}
+
+/// The data or the address that an instance of `new` must not use beside one of `old`.
+pub(super) fn contested_data<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
+    shared_data(old, new).filter(|_| !new.overlaps_on_data()).or_else(|| shared_address(old, new))
+}
+
+/// A port that the instances of both definitions bind.
+fn contested_port(old: &AppSpec, new: &AppSpec) -> Option<u32> {
+    let port = new.fixed_ports().find(|port| old.fixed_ports().any(|used| used.collides(port)))?;
+    Some(port.number)
+}
+
+/// The shortest circle that begins with a wait.
+fn circle<'a>(first: &'a Wait, waits: &'a [Wait]) -> Option<Vec<&'a Wait>> {
+    let mut seen = BTreeSet::from([&first.other]);
+    let mut paths = std::collections::VecDeque::from([vec![first]]);
+    while let Some(path) = paths.pop_front() {
+        let end = &path.last()?.other;
+        if *end == first.service {
+            return Some(path);
+        }
+        for next in waits.iter().filter(|wait| wait.service == *end && seen.insert(&wait.other)) {
+            paths.push_back([path.as_slice(), &[next]].concat());
+        }
+    }
+    None
+}
+
+impl ReleaseDraft<'_> {
+    /// Adds to the steps of a deployment what moving data needs. With `allows_sharing`, as in Docker Compose, it needs nothing.
+    pub(super) fn order_steps(
+        &mut self,
+        steps: Vec<Vec<Action>>,
+        allows_sharing: bool,
+    ) -> Result<Vec<Vec<Action>>, MarathonError> {
+        let mut waits = self.waits();
+        waits.retain(|wait| !allows_sharing || !matches!(wait.cause, WaitCause::Data(_)));
+        if waits.iter().all(|wait| wait.cause == WaitCause::Dependency) {
+            return Ok(steps);
+        }
+        let is_port = |wait: &&Wait| matches!(wait.cause, WaitCause::Port(_));
+        if let Some(circle) = waits.iter().filter(|wait| !is_port(wait)).find_map(|wait| circle(wait, &waits))
+        {
+            let reasons: Vec<String> = circle.iter().map(|wait| self.wait_in_words(wait)).collect();
+            let giver = circle.iter().find(|wait| wait.cause != WaitCause::Dependency);
+            return Err(MarathonError::Exists(format!(
+                "these changes would wait for each other: {}. Run `mesita stop {}` first, or deploy them one by one",
+                reasons.join("; "),
+                giver.map_or("SERVICE", |wait| self.name(&wait.other))
+            )));
+        }
+        for wait in waits.iter().filter(is_port).filter(|wait| circle(wait, &waits).is_some()) {
+            let warning =
+                format!("{}, so that one ends before its successor starts", self.wait_in_words(wait));
+            self.warnings.push(warning);
+        }
+        let has_moving_data = waits.iter().any(|wait| matches!(wait.cause, WaitCause::Data(_)));
+        Ok(if has_moving_data { in_order(steps, &waits) } else { steps })
+    }
+
+    /// The apps that an earlier release has removed, and whose last instances have data that a service now gets.
+    pub(super) fn ending_data_users(&self) -> Vec<String> {
+        let (services, group) = (self.changing_services(), project_group(self.project));
+        let has_data = |status: InstanceView<'_>| {
+            let old = status.app.filter(|_| !status.is_over);
+            old.is_some_and(|old| services.iter().any(|new| contested_data(old, new).is_some()))
+        };
+        let removed = self.view.apps_in(&group).filter(|id| {
+            ids::parent(id) == Some(&group)
+                && !self.state.apps().contains_key(*id)
+                && self.apps.get(id).is_none()
+        });
+        removed.filter(|id| self.view.statuses(id).any(has_data)).map(str::to_owned).collect()
+    }
+
+    /// The services that have yet to replace or to start their instances, also for an earlier release.
+    pub(super) fn changing_services(&self) -> Vec<Arc<AppSpec>> {
+        let mut services = self.started_services();
+        services.retain(|app| {
+            let id = app.id();
+            self.is_renewed(id) || self.view.unstarted(id).is_some() || self.view.has_outdated_task(id)
+        });
+        services
+    }
+
+    fn waits(&self) -> Vec<Wait> {
+        let services = self.changing_services();
+        let running = |id: &str| {
+            let statuses = self.view.statuses(id).filter(|status| !status.is_over);
+            let by_version: BTreeMap<i64, &AppSpec> =
+                statuses.filter_map(|status| Some((status.instance.version_ns, status.app?))).collect();
+            Vec::from_iter(by_version.into_values())
+        };
+        let running: BTreeMap<&str, Vec<&AppSpec>> =
+            services.iter().map(|app| (app.id(), running(app.id()))).collect();
+        let mut waits = Vec::new();
+        for app in services.iter().filter(|app| app.instances() > 0) {
+            let wait =
+                |other: &str, cause| Wait { service: app.id().to_owned(), other: other.to_owned(), cause };
+            let needed = needed_apps(app, &self.apps, self.state.groups().created());
+            waits.extend(
+                needed.filter(|id| running.contains_key(id)).map(|id| wait(id, WaitCause::Dependency)),
+            );
+            for other in services.iter().filter(|other| other.id() != app.id()) {
+                let old = &running[other.id()];
+                let port = old.iter().find_map(|old| contested_port(old, app));
+                if let Some(port) = port.filter(|_| contested_port(other, app).is_none()) {
+                    waits.push(wait(other.id(), WaitCause::Port(port)));
+                }
+                // Services may share data on purpose, before the release or after it.
+                let moves =
+                    |old: &&&AppSpec| running[app.id()].iter().all(|own| shared_data(old, own).is_none());
+                let data = old.iter().filter(moves).find_map(|old| contested_data(old, app));
+                if let Some(data) = data.filter(|_| contested_data(other, app).is_none()) {
+                    waits.push(wait(other.id(), WaitCause::Data(data.to_owned())));
+                }
+            }
+        }
+        waits
+    }
+
+    fn name<'a>(&'a self, id: &'a str) -> &'a str {
+        self.apps.get(id).map_or(id, |app| name_of(app))
+    }
+
+    fn wait_in_words(&self, wait: &Wait) -> String {
+        let (service, other) = (self.name(&wait.service), self.name(&wait.other));
+        match &wait.cause {
+            WaitCause::Dependency => format!("{service} depends on {other}"),
+            WaitCause::Port(port) => format!("{service} needs port {port} of the running {other}"),
+            WaitCause::Data(data) => format!("{service} needs {data} of the running {other}"),
+        }
+    }
+}
+
+/// Moves each service to the step of those that it waits for, or to the next one if it gets their data. No circle of the waits
+/// may contain data.
+fn in_order(steps: Vec<Vec<Action>>, waits: &[Wait]) -> Vec<Vec<Action>> {
+    let last = steps.len().saturating_sub(1);
+    let mut actions = BTreeMap::new();
+    for (step, list) in steps.into_iter().enumerate() {
+        actions.extend(list.into_iter().map(|action| (action.app_id.clone(), (step, action))));
+    }
+    // A service that still waits for the deployment that this one replaces must go on waiting.
+    for id in waits.iter().flat_map(|wait| [&wait.service, &wait.other]) {
+        let action = Action { kind: "ScaleApplication".to_owned(), app_id: id.clone() };
+        actions.entry(id.clone()).or_insert((last, action));
+    }
+    let mut has_moved = true;
+    while std::mem::take(&mut has_moved) {
+        for wait in waits {
+            let earliest = actions[&wait.other].0 + usize::from(matches!(wait.cause, WaitCause::Data(_)));
+            if let Some((step, _)) = actions.get_mut(&wait.service).filter(|(step, _)| *step < earliest) {
+                *step = earliest;
+                has_moved = true;
+            }
+        }
+    }
+    let mut steps: BTreeMap<usize, Vec<Action>> = BTreeMap::new();
+    for (step, action) in actions.into_values() {
+        steps.entry(step).or_default().push(action);
+    }
+    steps.into_values().collect()
+}
+
+impl View {
+    /// The instances of earlier configurations of one service that have a port which another one needs now.
+    fn port_holders<'a>(
+        &'a self,
+        other: &str,
+        app: &'a AppSpec,
+    ) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
+        let config_ns = self.config_ns(other);
+        self.statuses(other).filter(move |status| {
+            Some(status.instance.version_ns) < config_ns
+                && !status.is_over
+                && status.app.is_some_and(|old| contested_port(old, app).is_some())
+        })
+    }
+
+    /// The waits for ports among those services of a release that lack instances, and neither start nor end one.
+    fn port_waits(&self, release: &OpenRelease) -> Vec<Wait> {
+        let is_stalled = |app: &&AppSpec| {
+            let (id, config_ns) = (app.id(), self.config_ns(app.id()));
+            let is_busy = |status: InstanceView<'_>| {
+                let is_new = Some(status.instance.version_ns) >= config_ns;
+                status.killing || is_new && !status.is_healthy_or_completed
+            };
+            app.fixed_ports().next().is_some()
+                && self.missing_ignoring_delay(id) > 0
+                && !self.waits_for_others(id)
+                && !self.is_delayed(id)
+                && !self.has_unrecorded(id)
+                && !self.statuses(id).any(is_busy)
+        };
+        let services = release.order.started.iter().filter_map(|id| self.app(id));
+        let stalled: Vec<&AppSpec> = services.filter(is_stalled).collect();
+        let mut waits = Vec::new();
+        for app in &stalled {
+            for other in stalled.iter().filter(|other| other.id() != app.id()) {
+                let port = self.port_holders(other.id(), app).find_map(|one| contested_port(one.app?, app));
+                let (service, other) = (app.id().to_owned(), other.id().to_owned());
+                waits.extend(port.map(|port| Wait { service, other, cause: WaitCause::Port(port) }));
+            }
+        }
+        waits
+    }
+}
+
+impl Releases {
+    /// Ends one old instance of each service in a circle of services that wait for each other's ports.
+    pub(super) fn free_swapped_ports(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) {
+        let (view, now) = (turn.view, turn.now.mono);
+        let waits = view.port_waits(release);
+        let in_circles: Vec<&Wait> = waits.iter().filter(|wait| circle(wait, &waits).is_some()).collect();
+        if in_circles.is_empty() {
+            self.port_swaps.remove(&release.key());
+            return;
+        }
+        if now.since(*self.port_swaps.entry(release.key()).or_insert(now)) < PORT_SEARCH_TIME {
+            return;
+        }
+        for wait in in_circles {
+            let holder = view.app(&wait.service).and_then(|app| view.port_holders(&wait.other, app).next());
+            turn.commands.extend(holder.map(|status| Command::Kill(Arc::clone(status.instance))));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! A release that removes one service and gives its routes to another one, as after a rename, removes the old service last.
+//!
+//! 1. [`ReleaseDraft::postpone_removals`] keeps the old service, with the label [`REMOVED_BY_RELEASE`]. The ingress then sends it
+//!    requests only while the new one has no ready instance.
+//! 2. When the release would succeed, [`Releases::after_removals`] removes the old service, and the verdict waits for its end.
+//!
+//! After a failure the old service is an ordinary orphan that goes on serving, and a rollback only takes the label away.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::projects::{Goal, Verdict};
+use mesita_api::task_labels::CONTAINER_NAME;
+use mesita_definitions::routes::REMOVED_BY_RELEASE;
+use mesita_definitions::{AppSpec, Plan};
+
+use super::containers::{name_of, service_id};
+use super::ordering::contested_data;
+use super::planning::ReleaseDraft;
+use super::ports::common_ports;
+use super::progress::{OpenRelease, Releases};
+use super::routes::routes_of;
+use crate::command::Proposal;
+use crate::{Turn, View, plan};
+
+/// Time for which the old service runs beside a healthy successor. Meanwhile every ingress learns of the successor, and the old
+/// service answers its last requests.
+const OVERLAP: Duration = Duration::from_secs(1);
+
+/// What keeps a new service from running beside an old one, as the end of the sentence "both use …".
+fn contested(old: &AppSpec, new: &AppSpec) -> Option<String> {
+    if let Some(port) = common_ports(old, new).first() {
+        return Some(format!("port {port}"));
+    }
+    let name = new.definition.labels.get(CONTAINER_NAME);
+    if let Some(name) = name.filter(|name| old.definition.labels.get(CONTAINER_NAME) == Some(name)) {
+        return Some(format!("the container name {name}"));
+    }
+    contested_data(old, new).map(str::to_owned)
+}
+
+impl ReleaseDraft<'_> {
+    /// Keeps the removed services until the others are healthy, if one of them hands a route over. Returns the ids of those that
+    /// stay. All stay that can, because the one with the route may need them.
+    pub(super) fn postpone_removals(&mut self, number: u64) -> BTreeSet<String> {
+        let mut postponed: Vec<Arc<AppSpec>> = Vec::new();
+        let services = self.started_services();
+        let removed = self.order.removed.iter().filter_map(|id| self.before.get(id));
+        let running = removed.filter(|old| self.view.live_instances(old.id()).next().is_some());
+        let mut hands_over = false;
+        for old in running.filter(|_| matches!(self.order.goal, Goal::Healthy | Goal::Settled)) {
+            // The replicas of a service that stays have no successors.
+            if services.iter().any(|new| service_id(new) == service_id(old)) {
+                continue;
+            }
+            let routes = routes_of(old);
+            let successor = services.iter().find(|new| !routes_of(new).is_disjoint(&routes));
+            match (self.obstacle(old, &services), successor) {
+                (None, _) => {
+                    hands_over |= successor.is_some();
+                    postponed.push(Arc::clone(old));
+                }
+                (Some(obstacle), Some(successor)) => self.warnings.push(format!(
+                    "{} ends before {} starts, so requests fail in between: {obstacle}",
+                    name_of(old),
+                    name_of(successor)
+                )),
+                (Some(_), None) => {}
+            }
+        }
+        if !hands_over {
+            return BTreeSet::new();
+        }
+        for old in &postponed {
+            self.relabel(old, REMOVED_BY_RELEASE, Some(number.to_string()));
+        }
+        postponed.iter().map(|old| old.id().to_owned()).collect()
+    }
+
+    /// Why a removed service must end before these services start.
+    fn obstacle(&self, old: &AppSpec, services: &[Arc<AppSpec>]) -> Option<String> {
+        for new in services.iter().filter(|new| new.instances() > 0) {
+            let runs_beside = self.view.statuses(new.id()).any(|status| {
+                !status.is_over && status.app.is_some_and(|running| contested(old, running).is_some())
+            });
+            if let Some(thing) = contested(old, new).filter(|_| !runs_beside) {
+                return Some(format!("{} and {} both use {thing}", name_of(old), name_of(new)));
+            }
+        }
+        (!self.has_room_for(services)).then(|| "no machine has room for both".to_owned())
+    }
+
+    /// Whether the services get their missing instances while all present ones run.
+    fn has_room_for(&self, services: &[Arc<AppSpec>]) -> bool {
+        let mut loads = self.view.loads();
+        loads.retain(|id, _| self.view.nodes().get(id).is_some_and(crate::KnownAgent::takes_tasks));
+        // Without a machine, the end of the old service would not help.
+        if loads.is_empty() {
+            return true;
+        }
+        for app in services {
+            for _ in self.view.live_instances(app.id()).count()..app.instances() {
+                let Some(load) = loads.values_mut().find(|load| load.with(app, 1).lacks().is_none()) else {
+                    return false;
+                };
+                *load = load.with(app, 1);
+            }
+        }
+        true
+    }
+}
+
+impl View {
+    /// Whether a release has yet to remove this service.
+    pub(super) fn awaits_removal(&self, id: &str, release: &OpenRelease) -> bool {
+        let number = self.app(id).and_then(|app| app.definition.labels.get(REMOVED_BY_RELEASE));
+        number.is_some_and(|number| number.parse() == Ok(release.number))
+    }
+}
+
+impl Releases {
+    /// Holds the success of a release back until it has removed the services that it has kept so far.
+    pub(super) fn after_removals(
+        &mut self,
+        turn: &mut Turn<'_>,
+        release: &OpenRelease,
+        verdict: Option<Verdict>,
+    ) -> Option<Verdict> {
+        let (view, now) = (turn.view, turn.now);
+        let waiting = release.order.removed.iter().filter(|id| view.awaits_removal(id, release));
+        let removed: Vec<String> = waiting.cloned().collect();
+        if removed.is_empty() || verdict != Some(Verdict::Succeeded) {
+            self.overlaps.remove(&release.key());
+            return verdict;
+        }
+        let since = *self.overlaps.entry(release.key()).or_insert(now.mono);
+        if now.mono.since(since) >= OVERLAP {
+            self.overlaps.remove(&release.key());
+            let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
+            let deployment_id = turn.rng.uuid().to_string();
+            let plan =
+                Plan { deployment_id, version: now.wall, removed, steps, force: true, ..Plan::default() };
+            turn.propose(Proposal::Put(Box::new(plan)));
+        }
+        None
+    }
+}

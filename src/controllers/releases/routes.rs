@@ -1,0 +1,187 @@
+//! Refuses a release that would not get the routes that it asks for.
+//!
+//! A conflict that is older than the release only causes a warning, unless the release replaces the service that goes without.
+//! Requests to `/v2` are not checked, and earlier versions checked nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mesita_api::ingress::labels::BackendPort;
+use mesita_api::marathon::MarathonError;
+use mesita_api::projects::ServiceAction;
+use mesita_definitions::routes::{
+    REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, is_http_proxy, route_rank,
+};
+use mesita_definitions::{AppSpec, Operation};
+
+use super::containers::{described, name_of, project_of, service_id};
+use super::planning::ReleaseDraft;
+
+/// A host and a path.
+type Route = (String, String);
+
+/// The apps that ask for each route.
+type Claimants = BTreeMap<Route, Vec<Arc<AppSpec>>>;
+
+/// The routes that an app asks for.
+pub(super) fn routes_of(app: &AppSpec) -> BTreeSet<Route> {
+    let requested = RequestedRoutes::of(app);
+    requested.routes().map(|(_, (host, path))| (host.to_owned(), path.to_owned())).collect()
+}
+
+impl ReleaseDraft<'_> {
+    /// Checks the routes of the services that the release starts, and takes those that the request may take.
+    pub(super) fn claim_routes(&mut self) -> Result<(), MarathonError> {
+        let mut services = self.started_services();
+        services.retain(|app| !app.definition.labels.contains_key(REMOVED_BY_RELEASE));
+        let is_concerned = |app: &Arc<AppSpec>| {
+            let requested = RequestedRoutes::of(app);
+            !requested.backends.is_empty() || !requested.problems.is_empty()
+        };
+        services.retain(is_concerned);
+        if services.is_empty() {
+            return Ok(());
+        }
+        let proxy = self.apps.iter().map(|(_, app)| app).find(|app| is_http_proxy(app)).cloned();
+        let mut claimants = Claimants::new();
+        for (_, app) in self.apps.iter() {
+            for route in routes_of(app) {
+                claimants.entry(route).or_default().push(Arc::clone(app));
+            }
+        }
+        for app in &services {
+            self.check_route_labels(app, proxy.as_deref())?;
+            self.claim_routes_of(app, &claimants, proxy.is_some())?;
+        }
+        Ok(())
+    }
+
+    fn check_route_labels(&mut self, app: &AppSpec, proxy: Option<&AppSpec>) -> Result<(), MarathonError> {
+        let requested = RequestedRoutes::of(app);
+        for problem in &requested.problems {
+            let problem = format!("{} has {problem}", name_of(app));
+            // Another proxy may understand the label.
+            if self.is_redefined(app) && proxy.is_none() {
+                return Err(MarathonError::BadRequest(problem));
+            }
+            self.warnings.push(problem);
+        }
+        // Only each node knows where its ingress listens. That of a laptop takes other ports by itself.
+        let has_own_route = requested.routes().any(|(one, _)| matches!(one.port, BackendPort::Number(_)));
+        if let Some(proxy) = proxy.filter(|_| has_own_route && self.view.nodes().have_names()) {
+            self.warnings.push(format!(
+                "{} needs port 80 or 443, so the routes of {} get no requests on its machine unless ingress.http_addr and \
+                 ingress.https_addr name other ports",
+                described(proxy, self.project),
+                name_of(app)
+            ));
+        }
+        Ok(())
+    }
+
+    fn claim_routes_of(
+        &mut self,
+        app: &AppSpec,
+        claimants: &Claimants,
+        has_proxy: bool,
+    ) -> Result<(), MarathonError> {
+        let (mut has_rivals, mut takes_routes) = (false, false);
+        for (backend, (host, path)) in RequestedRoutes::of(app).routes() {
+            let route = (host.to_owned(), path.to_owned());
+            let all = claimants.get(&route).map(Vec::as_slice).unwrap_or_default();
+            let (own, rivals): (Vec<_>, Vec<_>) =
+                all.iter().partition(|one| service_id(one) == service_id(app));
+            has_rivals |= !rivals.is_empty();
+            let ranks = own.iter().filter_map(|one| self.stored_rank(one, &route));
+            let rank = ranks.map(|mut rank| {
+                // The release keeps the service, even if an earlier one was about to remove it.
+                rank.is_leaving = false;
+                rank
+            });
+            let rank = rank.min();
+            for holder in self.holders(&route, rank, &rivals) {
+                if self.may_take_routes(app, holder) {
+                    takes_routes = true;
+                    continue;
+                }
+                let problem = self.route_refusal(app, &route, holder);
+                let was_taken = holder.definition.labels.contains_key(ROUTES_TAKEN_AT)
+                    && self.order.operation == Operation::Apply;
+                let is_old_conflict = rank.is_some() && !self.is_redefined(app) && !was_taken;
+                let is_for_proxy = has_proxy && matches!(backend.port, BackendPort::Index(_));
+                if !is_old_conflict && !is_for_proxy {
+                    return Err(MarathonError::Exists(problem));
+                }
+                self.warnings.push(problem);
+            }
+        }
+        let has_outdated_mark = !has_rivals && app.definition.labels.contains_key(ROUTES_TAKEN_AT);
+        if takes_routes {
+            self.relabel(app, ROUTES_TAKEN_AT, Some(self.version_ns.to_string()));
+        } else if has_outdated_mark && self.versions.contains_key(app.id()) {
+            self.relabel(app, ROUTES_TAKEN_AT, None);
+        }
+        Ok(())
+    }
+
+    /// The rivals that keep a service with this rank from a route, the first one first. A new claim has no rank yet.
+    fn holders<'a>(
+        &self,
+        route: &Route,
+        rank: Option<RouteRank>,
+        rivals: &[&'a Arc<AppSpec>],
+    ) -> Vec<&'a AppSpec> {
+        let mut holders = Vec::new();
+        for &rival in rivals {
+            let labels = &rival.definition.labels;
+            if labels.contains_key(REMOVED_BY_RELEASE) && project_of(rival) == Some(self.project) {
+                continue;
+            }
+            let other = self.stored_rank(rival, route);
+            if rank.is_none_or(|rank| other.is_some_and(|other| other < rank)) {
+                holders.push((other, &**rival));
+            }
+        }
+        holders.sort_by_key(|(rank, _)| (rank.is_none(), *rank));
+        holders.into_iter().map(|(_, holder)| holder).collect()
+    }
+
+    /// The rank that an app has for a route before the release.
+    fn stored_rank(&self, app: &AppSpec, (host, path): &Route) -> Option<RouteRank> {
+        let versions = self.state.apps().get(app.id())?.versions();
+        let history: Vec<_> =
+            versions.map(|one| (one.version_ns, RequestedRoutes::of_version(one))).collect();
+        route_rank(history.iter().map(|(time, routes)| (*time, routes)), (host, path))
+    }
+
+    fn may_take_routes(&self, app: &AppSpec, holder: &AppSpec) -> bool {
+        let Some(source) = self.route_sources.get(app.id()) else { return false };
+        let is_named = project_of(holder) == Some(source) || service_id(holder) == source;
+        is_named && !self.order.started.contains(holder.id())
+    }
+
+    /// Whether a user has asked for new containers of a service.
+    fn is_redefined(&self, app: &AppSpec) -> bool {
+        let action = self.actions.get(name_of(app));
+        self.order.operation == Operation::Apply
+            && matches!(action, Some(ServiceAction::Create | ServiceAction::Recreate))
+    }
+
+    fn route_refusal(&self, app: &AppSpec, (host, path): &Route, holder: &AppSpec) -> String {
+        let remedy = match project_of(holder) {
+            _ if self.order.started.contains(holder.id()) => {
+                "give one of them another host or path".to_owned()
+            }
+            Some(project) if project == self.project => format!(
+                "if {} replaces it, deploy with `--remove-orphans`, which hands the route over without a gap",
+                name_of(app)
+            ),
+            project => format!(
+                "choose another host or path, or hand the route over without a gap with `mesita deploy --take-routes-from {}`",
+                project.unwrap_or_else(|| service_id(holder))
+            ),
+        };
+        let holder = described(holder, self.project);
+        format!("{} cannot get the route {host}{path}, because {holder} has it; {remedy}", name_of(app))
+    }
+}
