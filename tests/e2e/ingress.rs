@@ -12,8 +12,8 @@ use serde_json::json;
 
 use crate::compose_folder::ComposeFolder;
 use crate::harness::needs::Need;
-use crate::nodes::{Node, cli, command_at, token, wait_leader, wait_voters};
-use crate::support::{DEADLINE, end, output_of, raw, remember, request, wait_for};
+use crate::nodes::{Node, cli, command, command_at, token, wait_leader, wait_voters};
+use crate::support::{DEADLINE, end, output_of, own_run_id, raw, remember, request, wait_for};
 
 const HOST: &str = "shop.example";
 const ACME_SECRET: &str = "ingress/acme/certificates/shop.example";
@@ -269,4 +269,68 @@ fn a_compose_service_answers_at_its_host_and_at_its_local_name() {
         });
     }
     assert!(http(address, HOST, "/").1.contains("no service has a route"));
+}
+
+/// The answers that a client gets while `change` runs, without repetitions.
+fn answers_during(address: SocketAddr, change: impl FnOnce() + Send) -> Vec<(u16, String)> {
+    let mut answers = std::thread::scope(|scope| {
+        let changing = scope.spawn(change);
+        let mut answers = Vec::new();
+        wait_for("the change", || {
+            let is_over = changing.is_finished();
+            answers.push(http(address, HOST, "/"));
+            is_over.then_some(())
+        });
+        answers
+    });
+    answers.dedup();
+    answers
+}
+
+#[test]
+fn a_renamed_service_and_a_renamed_project_get_their_host_without_a_gap() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let (data, address) = (shop.path().join("node"), free_address(7));
+    let mut start = command(&data, &["--bootstrap"]);
+    start.env("MESITA_RUN_ID", own_run_id()).env("MESITA_INGRESS_HTTP_ADDR", address.to_string());
+    let node = Node::of(&data, &mut start);
+    let master = node.master();
+    let save = |name: &str| {
+        let script = format!("mkdir -p /www; echo {name} > /www/index.html; exec httpd -f -p 80 -h /www");
+        let check = json!({ "test": "busybox nc -w 1 127.0.0.1 80 -e true", "interval": "1s" });
+        let service = shop.service(&script, json!({ "healthcheck": check, "x-mesita": { "ingress": HOST } }));
+        shop.save(&json!({ "services": { name: service } }));
+    };
+    let typed = |line: &str| {
+        let output = shop.run(&[Vec::from_iter(line.split(' ')), vec!["--addr", &master]].concat());
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let works = |line: &str| {
+        let (is_success, said) = typed(line);
+        assert!(is_success, "{line}: {said}");
+    };
+    let page = |name: &str| (200, format!("{name}\n"));
+    save("web");
+    works("deploy");
+    wait_for("the service", || TcpStream::connect(address).ok());
+    wait_for("its page", || (http(address, HOST, "/") == page("web")).then_some(()));
+
+    save("site");
+    let (is_success, said) = typed("deploy");
+    assert!(!is_success && said.contains("the service web has it"), "{said}");
+    assert_eq!(answers_during(address, || works("deploy --remove-orphans")), [page("web"), page("site")]);
+    assert!(shop.containers("web").is_empty());
+
+    save("front");
+    let deploy = format!("deploy -p {}-new", shop.name);
+    let remedy = format!("--take-routes-from {}", shop.name);
+    let (is_success, said) = typed(&deploy);
+    assert!(!is_success && said.contains(&remedy), "{said}");
+    let rename = || {
+        works(&format!("{deploy} {remedy}"));
+        works(&deploy);
+        works("down --remove-orphans");
+    };
+    assert_eq!(answers_during(address, rename), [page("site"), page("front")]);
+    works(&format!("down -p {}-new", shop.name));
 }

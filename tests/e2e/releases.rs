@@ -141,7 +141,31 @@ fn a_single_node_without_host_paths_gets_copies_of_files_configs_and_secrets() {
     shop.save(&json!({ "services": { "web": web }, "configs": { "site": { "content": "site" } }, "secrets": { "key": { "file": "page" } } }));
     says(&["deploy"]);
     assert_eq!(says(&["exec", "web", "cat", "/page", "/run/secrets/key", "/site"]), "page page site");
-    assert_eq!(shop.containers("web")[0]["Config"]["Image"], shop.name, "the image needs no copy");
+    let image = shop.containers("web")[0]["Config"]["Image"].to_string();
+    assert!(image.contains(&format!("{}:mesita-", shop.name)), "the cluster keeps the image: {image}");
     assert!(says(&["plan"]).contains("1 unchanged"));
     says(&["down"]);
+}
+
+#[test]
+fn a_deploy_that_timed_out_is_corrected_without_force_and_a_grace_period_is_no_timeout() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let data = shop.path().join("node");
+    let node = Node::of(&data, command(&data, &["--bootstrap"]).env("MESITA_RUN_ID", own_run_id()));
+    let deploy = |script: &str, timeout: &str| {
+        let check = json!({ "test": "test -e /ready", "interval": "1s", "retries": 1000 });
+        let more = json!({ "healthcheck": check, "stop_grace_period": "10m" });
+        let script = format!("{script}; while :; do sleep 1; done");
+        shop.save(&json!({ "services": { "worker": shop.service(&script, more) } }));
+        let output = shop.run(&["deploy", "--timeout", timeout, "--addr", &node.master()]);
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let (is_success, said) = deploy("trap exit TERM", "2s");
+    assert!(!is_success && said.contains("not done after 2 s"), "{said}");
+    // This worker needs longer for its last job than the next deploy has.
+    let (is_success, said) = deploy("trap 'sleep 21; exit' TERM; : >/ready", "1m");
+    assert!(is_success, "{said}");
+    let (is_success, said) = deploy("trap exit TERM; : >/ready", "20s");
+    assert!(is_success, "{said}");
+    assert!(shop.run(&["down", "--addr", &node.master()]).status.success());
 }

@@ -2,7 +2,8 @@
 
 use clap::Args;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{Exit, Result};
+use mesita_client::{ClientError, Exit, Result};
+use mesita_definitions::routes::TAKES_ROUTES_FROM;
 use mesita_project::app_files;
 use mesita_project::apply::{self, DeploymentPlan};
 use mesita_project::sources::no_definitions;
@@ -21,6 +22,10 @@ pub(crate) struct Deploy {
     /// Replace running deployments of the same services.
     #[arg(long)]
     pub(crate) force: bool,
+    /// Take the host names that this other project has in the ingress, as after a rename. It serves them until the new
+    /// services are healthy.
+    #[arg(long, value_name = "PROJECT")]
+    pub(crate) take_routes_from: Option<String>,
     /// Do not wait until the services are healthy.
     #[arg(short, long, alias = "no-wait")]
     pub(crate) detach: bool,
@@ -33,7 +38,7 @@ pub(crate) struct Deploy {
     /// Time for which changed services must stay healthy before the release succeeds. With --rollback, 10s by default.
     #[arg(long, value_name = "DURATION", value_parser = mesita_api::config::duration::parse)]
     pub(crate) monitor: Option<std::time::Duration>,
-    /// Maximum time to wait. After it, a monitored release fails.
+    /// Maximum time to wait, without the time in which old instances use their stop_grace_period. After it, a monitored release fails.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: std::time::Duration,
 }
@@ -48,10 +53,16 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));
     }
+    if arguments.take_routes_from.is_some() && !definitions.are_compose() {
+        return Err(ClientError::usage("only a compose project can take routes from another one"));
+    }
     let target =
         Box::pin(apply::running_cluster(&definitions, arguments.timeout, &global.cluster, &printer)).await?;
     let mut plan = DeploymentPlan::new(definitions, Some(&target), &printer).await?;
     (plan.rollout.rolls_back, plan.rollout.monitor) = (arguments.rollback, arguments.monitor);
+    if let Some(source) = &arguments.take_routes_from {
+        plan.apps.iter_mut().for_each(|app| app["labels"][TAKES_ROUTES_FROM] = json!(source));
+    }
     let services = MarathonClient::new(&target)?;
     let sent = plan.send(&services, arguments.force, arguments.timeout, &printer).await?;
     let (ids, change) = (app_files::ids(&plan.apps), &sent.change);

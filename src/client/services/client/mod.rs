@@ -11,6 +11,7 @@ use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_definitions::AppSpec;
 use mesita_definitions::listed::{ListedApp, readable_part};
+use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -496,10 +497,13 @@ pub(super) fn if_served<T>(answer: Result<T>) -> Result<Option<T>> {
     if answer.as_ref().is_err_and(|error| error.is_unsupported) { Ok(None) } else { if_found(answer) }
 }
 
-/// Removes what the cluster has noted about the containers of an app, or of all apps in a group. It is no part of a definition.
+/// Removes what the cluster has noted about the containers and routes of an app, or of all apps in a group. It is no part
+/// of a definition.
 fn drop_container_state(app_or_group: &mut Value) {
     if let Some(labels) = app_or_group.get_mut("labels").and_then(Value::as_object_mut) {
-        labels.shift_remove(KEPT_CONTAINER);
+        for name in [KEPT_CONTAINER, ROUTES_TAKEN_AT, REMOVED_BY_RELEASE] {
+            labels.shift_remove(name);
+        }
     }
     for key in ["apps", "groups"] {
         let inner = app_or_group.get_mut(key).and_then(Value::as_array_mut);

@@ -61,8 +61,7 @@ impl DeploymentFailure {
                 let output = explanation::output_of_last_task(services, &service).await;
                 // If this request fails, the hint is the one for a deployment that has ended.
                 let deployments = services.deployments().await.unwrap_or_default();
-                let mut error =
-                    blocked(services, &service, &reason).hint(next_attempt(&deployments, &change.deployment));
+                let mut error = blocked(services, &service, &reason).hint(next_attempt(&deployments, change));
                 error.message.push_str(&output);
                 error
             }
@@ -117,9 +116,10 @@ fn blocked(services: &MarathonClient, service: &str, reason: &str) -> ClientErro
     ClientError::with(Exit::DeploymentFailed, format!("{name} does not run: {reason}"))
 }
 
-/// How the user deploys again after a failure. The cluster refuses that while the deployment goes on.
-fn next_attempt(deployments: &[Deployment], failed: &str) -> &'static str {
-    if deployments.iter().any(|deployment| deployment.id == failed) {
+/// How the user deploys again after a failure. A deployment of `/v2` keeps others out while it goes on; that of a failed release
+/// does not.
+fn next_attempt(deployments: &[Deployment], failed: &Change) -> &'static str {
+    if failed.release.is_none() && deployments.iter().any(|deployment| deployment.id == failed.deployment) {
         "once that is solved, deploy again with `mesita deploy --force`"
     } else {
         DEPLOY_AGAIN
@@ -201,13 +201,18 @@ fn stuck_service<'a>(unsettled: &[(&'a str, bool)], deployment: Option<&Deployme
 
 #[cfg(test)]
 mod tests {
+    use mesita_client::services::client::AwaitedRelease;
+
     use super::*;
 
     #[test]
-    fn a_deployment_that_goes_on_must_be_replaced() {
-        let deployment = Deployment { id: "d".to_owned(), services: Vec::new(), current: Vec::new() };
-        assert!(next_attempt(std::slice::from_ref(&deployment), "d").contains("--force"));
-        assert!(!next_attempt(&[deployment], "ended").contains("--force"));
+    fn a_deployment_that_goes_on_must_be_replaced_unless_it_is_that_of_a_release() {
+        let running = [Deployment { id: "d".to_owned(), services: Vec::new(), current: Vec::new() }];
+        let change = Change { deployment: "d".to_owned(), ..Change::default() };
+        assert!(next_attempt(&running, &change).contains("--force"));
+        assert!(!next_attempt(&[], &change).contains("--force"));
+        let release = Some(AwaitedRelease { project: "shop".to_owned(), number: 1, monitor: None });
+        assert!(!next_attempt(&running, &Change { release, ..change }).contains("--force"));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use self::progress::{Progress, ProgressStyle};
 mod failure;
 mod progress;
 mod reruns;
+mod timeout;
 mod v2;
 mod verdict;
 
@@ -125,7 +126,7 @@ async fn wait(
     timeout: Duration,
     is_patient: bool,
 ) -> Result<(), DeploymentFailure> {
-    let change = progress.change;
+    let (services, change) = (progress.services, progress.change);
     let waiting = Box::pin(async {
         match change.release.as_ref().filter(|release| release.monitor.is_none()) {
             Some(release) => verdict::follow(&mut progress, release, is_patient).await,
@@ -133,7 +134,12 @@ async fn wait(
         }
     });
     // The timeout is for the start of the services.
-    let waited = tokio::time::timeout(timeout.saturating_add(change.min_run), waiting).await;
+    let expiry = Box::pin(timeout::expiry(services, change, timeout.saturating_add(change.min_run)));
+    let waited = tokio::select! {
+        biased;
+        waited = waiting => waited,
+        () = expiry => Err(DeploymentFailure::TimedOut),
+    };
     progress.finish();
-    waited.unwrap_or(Err(DeploymentFailure::TimedOut))
+    waited
 }

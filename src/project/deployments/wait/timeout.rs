@@ -1,0 +1,46 @@
+//! The timeout of a wait. The time in which old instances use their grace periods does not count.
+
+use std::time::Duration;
+
+use mesita_base::time::Mono;
+use mesita_client::Result;
+use mesita_client::services::client::{Change, MarathonClient, Wanted};
+use mesita_definitions::{DeployClock, STOPPING_TASKS, StoppingTasks};
+use tokio::time::Instant;
+
+/// Interval at which the cluster is asked for the tasks that are ending.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for which that question may delay the timeout.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns when a change has used up its time.
+pub(super) async fn expiry(services: &MarathonClient, change: &Change, timeout: Duration) {
+    let start = Instant::now();
+    let mut clock = DeployClock::new(Mono::default());
+    let mut used = Duration::ZERO;
+    while used < timeout {
+        tokio::time::sleep(STOP_POLL_INTERVAL.min(timeout - used)).await;
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, stopping_tasks(services, change)).await;
+        // The wait itself reports a cluster that does not answer. Until then, the clock runs.
+        let stopping = match answer {
+            Ok(Ok(stopping)) => stopping,
+            Ok(Err(_)) | Err(_) => StoppingTasks::new(),
+        };
+        used = clock.read(&stopping, Mono::from_start(start.elapsed()));
+    }
+}
+
+/// The explanation of one service has the tasks of its whole project, or of its deployment. An earlier version names none.
+async fn stopping_tasks(services: &MarathonClient, change: &Change) -> Result<StoppingTasks> {
+    let staying = change.wanted.iter().filter(|(_, wanted)| *wanted != Wanted::Absent);
+    let mut ids: Vec<&String> = staying.map(|(id, _)| id).collect();
+    if change.release.is_none() {
+        let mut deployments = services.deployments().await?;
+        deployments.retain(|deployment| deployment.id == change.deployment);
+        ids.retain(|id| deployments.iter().any(|deployment| deployment.services.contains(id)));
+    }
+    match ids.first() {
+        Some(id) => mesita_client::services::client::member(services.explain(id).await?, STOPPING_TASKS),
+        None => Ok(StoppingTasks::new()),
+    }
+}
