@@ -264,10 +264,7 @@ impl ReleaseDraft<'_> {
                     || self.has_changed_secret(&app.id)
             }
             (Some(stored), Recreate::Never) => {
-                let needed = app.labels.remove_entry(DEPENDS_ON);
-                app = App { instances: app.instances, ..stored.definition.clone() };
-                app.labels.remove(DEPENDS_ON);
-                app.labels.extend(needed);
+                app = in_stored_containers(&app, stored);
                 false
             }
         };
@@ -478,6 +475,16 @@ impl ReleaseDraft<'_> {
         };
         Ok(PlannedRelease { plan, receipt })
     }
+}
+
+/// The stored definition of a service, with the number of instances and the dependencies of a new one.
+fn in_stored_containers(new: &App, stored: &AppSpec) -> App {
+    let mut app = App { instances: new.instances, ..stored.definition.clone() };
+    app.labels.remove(DEPENDS_ON);
+    if let Some(needed) = new.labels.get(DEPENDS_ON) {
+        app.labels.insert(DEPENDS_ON.to_owned(), needed.clone());
+    }
+    app
 }
 
 /// Only the cluster sets these labels. A service that is applied keeps the routes that it has taken, and is no longer leaving.

@@ -52,15 +52,7 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         Request::Info => info::info(context),
         Request::Volumes => volumes::list(context),
         Request::Leader => json!({ "leader": context.address }),
-        Request::Explain { id } => {
-            find_service(context, &id, true)?;
-            let mut document = json!(explanation(&id, context, &cluster_agents(context.registry)));
-            let stopping = context.core.view().stopping_tasks(&id);
-            if !stopping.is_empty() {
-                document[STOPPING_TASKS] = json!(stopping);
-            }
-            document
-        }
+        Request::Explain { id } => explain_one(&id, context)?,
         Request::ExplainAll => {
             let (ids, agents) = (context.state.apps().keys(), cluster_agents(context.registry));
             json!({ "apps": ids.map(|id| explanation(id, context, &agents)).collect::<Vec<_>>() })
@@ -88,6 +80,17 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         }
     };
     Ok(Response::ok(body))
+}
+
+/// The explanation of an app, with the tasks whose grace periods its change may wait for.
+fn explain_one(id: &str, context: RequestContext<'_>) -> Result<Value, MarathonError> {
+    find_service(context, id, true)?;
+    let mut document = json!(explanation(id, context, &cluster_agents(context.registry)));
+    let stopping = context.core.view().stopping_tasks(id);
+    if !stopping.is_empty() {
+        document[STOPPING_TASKS] = json!(stopping);
+    }
+    Ok(document)
 }
 
 /// Why an app does not run as it should.
