@@ -86,6 +86,11 @@ impl Nodes {
         self.get(agent_id).is_some_and(|agent| agent.is_reachable)
     }
 
+    /// The address that an agent has now. For one that has left, it is the `recorded` one.
+    pub fn address<'a>(&'a self, agent_id: &str, recorded: &'a str) -> &'a str {
+        self.get(agent_id).map_or(recorded, |agent| &agent.info.hostname)
+    }
+
     /// Whether the agent of a machine was removed from the cluster.
     pub(crate) fn has_left(&self, machine: &Machine) -> bool {
         self.get(&machine.agent_id).is_none()

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
+use crate::compose_folder::ComposeFolder;
 use crate::docker_engine::request_at;
 use crate::engine::Image;
-use crate::nodes::{Node, command};
+use crate::nodes::{Node, command, command_at};
 use crate::several_machines::Cluster;
 use crate::support::{Dev, output_of, program, wait_for};
 
@@ -322,4 +323,39 @@ fn the_page_shows_copies_backups_and_transfers() {
         "<b>no lock",
         "restore",
     ]);
+}
+
+#[test]
+fn a_node_with_a_new_address_keeps_its_volume_and_its_service() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let db = shop.service(
+        "echo start >> /data/starts; sleep 999",
+        json!({ "volumes": ["data:/data"], "network_mode": "none" }),
+    );
+    shop.save(&json!({ "services": { "db": db }, "volumes": { "data": {} } }));
+    let data = shop.path().with_file_name("node");
+    let mut node = Node::start(&data, &["--bootstrap"]);
+    let says =
+        |node: &Node, arguments: &[&str]| shop.says(&[&["--addr", &node.master()], arguments].concat());
+    let wait_for_current_copy = |node: &Node, address: &str| {
+        wait_for(&format!("one current copy at {address}"), || {
+            let listed = shop.run(&["--addr", &node.master(), "volume", "copies", "--json"]).stdout;
+            let copies = serde_json::from_slice::<Value>(&listed).ok()?["copies"].as_array()?.clone();
+            let [copy] = &copies[..] else { return None };
+            (copy["state"] == "current" && copy["host"] == address && copy["id"].is_string()).then_some(())
+        });
+    };
+    says(&node, &["deploy"]);
+    wait_for_current_copy(&node, "127.0.0.1");
+
+    node.kill();
+    let again = Node::of(&data, &mut command_at(&data, &[], "127.0.0.2", "31000-31009"));
+    // Dropping the old one would end the tasks.
+    std::mem::forget(std::mem::replace(&mut node, again));
+    wait_for_current_copy(&node, "127.0.0.2");
+    says(&node, &["restart", "db"]);
+    wait_for("the second start on the same data", || {
+        (says(&node, &["exec", "-T", "db", "cat", "/data/starts"]) == "start\nstart\n").then_some(())
+    });
+    says(&node, &["down", "--volumes"]);
 }

@@ -40,7 +40,7 @@ pub(super) struct Home {
 
 /// Whether two machines have the same copies. The agents of a host share its engine, but not their persistent volumes.
 pub(super) fn is_same_place(one: &Machine, other: &Machine, role: Option<&String>) -> bool {
-    if role.is_some() { one.agent_id == other.agent_id } else { one.host == other.host }
+    one.agent_id == other.agent_id || role.is_none() && one.host == other.host
 }
 
 /// Notes that the volume goes on with other data than its last copy had. `rivals` is what competing copies become.
@@ -225,8 +225,10 @@ impl View {
             (None, _) if record.awaits(machine) => Expected::OldCopy,
             (None, _) => Expected::Nothing,
         };
+        // Another agent may only have got the address of the volume's machine. Its old copy may then be the last one.
+        let has_current = home.as_ref().is_some_and(|home| home.machine.agent_id == machine.agent_id);
         let disposal = |copy: &KnownCopy| match (copy.state, home.is_some()) {
-            (CopyState::Moved, true) => Disposal::Remove,
+            (CopyState::Moved, true) if has_current => Disposal::Remove,
             (CopyState::Diverged, _) | (_, true) => Disposal::SetAside,
             (state, false) if state == CopyState::Moved || role.is_some() => Disposal::Keep,
             _ => Disposal::SetAside,

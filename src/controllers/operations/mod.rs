@@ -9,9 +9,11 @@
 //!    if the leader changes.
 //!
 //! `copies` records which copy of a volume is the current one, and `surveys` compares that with what the nodes have.
+//! `addresses` lets all records follow a machine to a new address.
 //!
 //! All records share one revision. So `progress` lets the operations take turns, and waits for each update before the next one.
 
+mod addresses;
 mod autoscaling;
 mod backups;
 mod cluster_backups;

@@ -8,6 +8,7 @@ use mesita_api::volume_orders::OrderState;
 use mesita_base::time::{Mono, Now};
 use mesita_definitions::{AppSpec, Instance, State};
 
+use super::addresses::AddressCheck;
 use super::autoscaling::Autoscaler;
 use super::backups::CleanupProgress;
 use super::copies::{CopyProgress, instance_volumes};
@@ -24,6 +25,7 @@ use crate::{Command, KnownAgent, Turn};
 pub struct Operations {
     /// By the numbers of the open transfers.
     pub(super) transfers: BTreeMap<u64, TransferWork>,
+    pub(super) addresses: AddressCheck,
     cleanups: CleanupProgress,
     copies: CopyProgress,
     declared: DeclaredBackups,
@@ -53,6 +55,7 @@ pub(super) struct Agenda {
 /// The work of one turn. Each part sees the services after the commands of the part before.
 #[derive(Debug)]
 enum Part {
+    Addresses,
     Copies,
     SurveyAnswers,
     Transfers,
@@ -91,6 +94,7 @@ impl Operations {
         if self.is_due && is_allowed && committed_seq >= self.proposal {
             (self.is_due, self.agenda.next_check) = (false, None);
             self.parts.extend([
+                Part::Addresses,
                 Part::Copies,
                 Part::SurveyAnswers,
                 Part::Transfers,
@@ -120,6 +124,7 @@ impl Operations {
     fn advance_part(&mut self, turn: &mut Turn<'_>, part: Part) -> Option<RecordsDraft> {
         let (view, agenda) = (turn.view, &mut self.agenda);
         match part {
+            Part::Addresses => view.readdress_volumes(),
             Part::Copies => {
                 if view.enforces_copies() && !std::mem::replace(&mut self.was_enforced, true) {
                     view.volume_names().iter().for_each(|name| self.note_volume(name));
@@ -197,6 +202,7 @@ impl Operations {
     /// Notes a change of an agent.
     pub fn note_agent(&mut self, id: &str, before: Option<&KnownAgent>, after: Option<&KnownAgent>) {
         self.is_due = true;
+        self.addresses.note_agent(before, after);
         self.rebalancer.is_wanted |=
             after.is_some_and(KnownAgent::takes_tasks) && !before.is_some_and(KnownAgent::takes_tasks);
         if after.is_some_and(|agent| agent.is_reachable && agent.has_node_name()) {

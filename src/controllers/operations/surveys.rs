@@ -283,6 +283,13 @@ impl View {
             && self.keeper(&copy.machine, record.role.as_ref()).agent_id == machine.agent_id
     }
 
+    /// Whether the machine of a copy is still a node, and another one than `reporter`, which may only have got its address.
+    /// That the reporter lacks the copy says nothing then. A node that was set up anew has the name of its earlier agent.
+    fn is_other_node(&self, recorded: &Machine, reporter: &Machine) -> bool {
+        let node = self.nodes().get(&recorded.agent_id);
+        node.is_some_and(|node| node.machine().name != reporter.name)
+    }
+
     /// Whether a transfer changes the copies of a volume on a machine now, and records that later. A removal may wait long for
     /// its machine, and a new volume on another one needs its stamp meanwhile.
     fn is_being_switched(&self, name: &str, machine: &Machine) -> bool {
@@ -301,7 +308,9 @@ impl View {
         let VolumeReport { name, machine, .. } = *report;
         let record = draft.volume(self.records(), name);
         let (before, mut has_ended) = (record.clone(), false);
-        let is_kept = |copy: &KnownCopy| self.keeps(machine, copy, &before);
+        let is_kept = |copy: &KnownCopy| {
+            self.keeps(machine, copy, &before) && !self.is_other_node(&copy.machine, machine)
+        };
         let is_reported = |copy: &KnownCopy| report.found.iter().any(|found| is_copy(copy, found));
         if let Some(current) =
             record.current.as_mut().filter(|current| is_kept(current) && !is_reported(current))
@@ -323,7 +332,14 @@ impl View {
                 || report.is_unmanaged && copy.stamp.is_some()
                 || self.records().may_still_arrive(name, copy)
         });
-        record.awaited.retain(|awaited| awaited.host != machine.host);
+        // A machine that has joined anew with another address is recognised by the copies that it had.
+        let is_taken_over = |old: &&KnownCopy| {
+            let mut kept = record.all_copies().filter(|copy| copy.machine == *machine);
+            is_reported(old) && kept.any(|copy| copy.id() == old.id())
+        };
+        let former: Vec<&String> =
+            before.all_copies().filter(is_taken_over).map(|old| &old.machine.host).collect();
+        record.awaited.retain(|awaited| awaited.host != machine.host && !former.contains(&&awaited.host));
         let current = record
             .current
             .clone()

@@ -91,7 +91,8 @@ impl Nodes {
             |agent: &&KnownAgent| agent.is_reachable && agent.availability == AgentAvailability::Active;
         let offer = |agent: &KnownAgent| {
             let attributes = agent.info.attributes.clone();
-            v1::Offer { attributes, ..self.script.make_offer(&agent.info.hostname, RESOURCES, &[]) }
+            let agent_id = v1::AgentId { value: agent.id().to_owned() };
+            v1::Offer { attributes, agent_id, ..self.script.make_offer(&agent.info.hostname, RESOURCES, &[]) }
         };
         let offers = self.agents.values().filter(is_active).map(offer).collect();
         self.script.send_offers(offers);

@@ -170,7 +170,9 @@ pub(super) fn has_data_on_machine(state: &State, instance: &Instance) -> bool {
 }
 
 fn is_on_machine_of(state: &State, volume: &str, instance: &Instance) -> bool {
-    state.volumes().get(volume).is_some_and(|location| location.host == instance.host)
+    // The two records get a new address of their agent one after the other.
+    let location = state.volumes().get(volume);
+    location.is_some_and(|location| location.agent_id == instance.agent_id || location.host == instance.host)
 }
 
 impl InstanceStatus {

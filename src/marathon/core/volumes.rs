@@ -28,13 +28,16 @@ impl Services {
     /// instances share all volumes, the number is 1. `placed` are instances that are about to be launched.
     ///
     /// # Errors
-    /// The app cannot run there: its volumes are elsewhere, or are still used.
+    /// The app cannot run there: its volumes are elsewhere or still used, or the records do not show yet who uses them.
     pub(super) fn volume_number<'a>(
         &'a self,
         app: &AppSpec,
         host: &str,
         placed: impl Iterator<Item = &'a Instance> + Clone,
     ) -> Result<u32, Reject> {
+        if let Some(problem) = self.operations.address_refusal(self, host) {
+            return Err(RejectReason::UnfulfilledConstraint.because(problem));
+        }
         let new = self.launching().chain(placed);
         let users = self.own_volume_users(app, host, new.clone());
         let used = |volume: String| {
@@ -81,7 +84,11 @@ impl Services {
         new: impl Iterator<Item = &'a Instance> + Clone,
     ) -> Option<String> {
         app.volumes_of_instance(number).filter(|_| !app.is_global).find_map(|volume| {
-            let recorded = self.state.volumes().get(&volume).map(|location| location.host.as_str());
+            let recorded = self
+                .state
+                .volumes()
+                .get(&volume)
+                .map(|location| self.nodes.address(&location.agent_id, &location.host));
             let uses = |instance: &&Instance| instance.volumes.contains(&volume);
             let home = recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()));
             let Some(home) = home else { return self.operations.creation_refusal(self, &volume, host) };

@@ -67,6 +67,12 @@ impl Services {
 
     /// Gives the orders that are due, and proposes the first update that is.
     pub(in crate::core) fn advance_operations(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if self.operations.checks_addresses() {
+            let has_open_proposal = self.has_open_proposal();
+            let readdress =
+                |own: &mut Operations, turn: &mut Turn<'_>| own.readdress_instances(turn, has_open_proposal);
+            self.turn(|all| &mut all.operations, readdress, now, effects);
+        }
         self.operations.begin_check(now.mono, self.jobs.is_supported() && !self.ends_all, self.committed_seq);
         while self.operations.is_checking() {
             self.turn(|all| &mut all.operations, Operations::advance, now, effects);

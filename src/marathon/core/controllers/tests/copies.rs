@@ -177,14 +177,14 @@ impl Disks {
     }
 
     /// The copies of `data`, such as `b current, a moved`.
-    fn states(&self) -> String {
+    pub(super) fn states(&self) -> String {
         let record = self.nodes.script.core.records.volume("data");
         let states: Vec<String> =
             record.all_copies().map(|copy| format!("{} {}", copy.machine.host, copy.state)).collect();
         states.join(", ")
     }
 
-    fn reasons(&self) -> String {
+    pub(super) fn reasons(&self) -> String {
         self.nodes.script.core.reasons("/db", self.nodes.script.now.mono).join("; ")
     }
 
@@ -206,7 +206,7 @@ impl Disks {
         self.nodes.script.apply(Command::ForgetVolume { name: name.to_owned() });
     }
 
-    fn end_database(&mut self) {
+    pub(super) fn end_database(&mut self) {
         let tasks = self.nodes.script.tasks_of("/db");
         self.nodes.script.handle(Input::Kill { tasks });
         self.nodes.end_killed();
