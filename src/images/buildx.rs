@@ -1,9 +1,12 @@
 //! Builds an image with `docker buildx bake`, if the user has installed it.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ffi::OsString;
 use std::io::{self, Seek as _, Write as _};
+use std::os::unix::ffi::OsStringExt as _;
 use std::process::Stdio;
 
+use mesita_client::local::pipes;
 use mesita_compose::reader::model::{Build, BuildSecret};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -13,6 +16,7 @@ use super::bake;
 use super::build_order::Show;
 use super::error::BuildFailure;
 use super::gaps::HOST_NETWORK;
+use super::grants::read_secret;
 use super::options::{BuilderChoice, ImageOptions};
 use super::output::ERROR_LINES;
 use super::targets::Targets;
@@ -33,9 +37,10 @@ pub(super) async fn build(
     options: &ImageOptions,
     show: Show<'_>,
 ) -> Result<(), BuildFailure> {
+    let mut command = buildx();
+    let targets = &with_pipes_as_variables(service, targets, &mut command)?;
     let (mut file, name) = (bake::file(targets, options.purpose), bake::target_name(service, targets));
     file["target"][&name]["tags"] = json!(names);
-    let mut command = buildx();
     command.args(["bake", "--file", "-", "--progress", "plain"]);
     if let BuilderChoice::Named(builder) = &options.builder {
         command.arg(format!("--builder={builder}"));
@@ -44,6 +49,39 @@ pub(super) async fn build(
     command.arg("--").arg(name);
     let ran = run(command, &file.to_string(), show).await;
     ran.map_err(|error| BuildFailure::Engine(format!("`docker buildx` cannot run: {error}")))?
+}
+
+/// Passes the secrets that are pipes in variables of `command`. This process has read them, so buildx would find them empty.
+fn with_pipes_as_variables(
+    service: &str,
+    targets: &Targets,
+    command: &mut Command,
+) -> Result<Targets, BuildFailure> {
+    let mut targets = targets.clone();
+    let mut used = BTreeSet::new();
+    let mut next = vec![service.to_owned()];
+    let mut count = 0;
+    while let Some(name) = next.pop() {
+        let Some(target) = targets.get_mut(&name).filter(|_| used.insert(name)) else { continue };
+        next.extend(target.build.context_services().cloned());
+        for (id, secret) in &mut target.build.secrets {
+            let BuildSecret::File(path) = secret else { continue };
+            if !pipes::is_pipe(path) {
+                continue;
+            }
+            let content = read_secret(path).map_err(|error| {
+                BuildFailure::Refused(format!(
+                    "the secret {id:?} cannot be read from {}: {error}",
+                    path.display()
+                ))
+            })?;
+            count += 1;
+            let name = format!("MESITA_BUILD_SECRET_{count}");
+            command.env(&name, OsString::from_vec(content));
+            *secret = BuildSecret::Variable { name, value: String::new() };
+        }
+    }
+    Ok(targets)
 }
 
 fn buildx() -> Command {

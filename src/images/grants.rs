@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use mesita_client::local::pipes;
 use mesita_compose::reader::model::{Build, BuildSecret};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -68,9 +69,9 @@ impl Grants {
     }
 }
 
-fn read_secret(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read_secret(path: &Path) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
-    let mut file = std::fs::File::open(path)?.take(MAX_SECRET_BYTES + 1);
+    let mut file = pipes::open(path)?.take(MAX_SECRET_BYTES + 1);
     file.read_to_end(&mut content)?;
     if file.limit() == 0 {
         return Err(io::Error::other(format!("it is larger than {} KiB", MAX_SECRET_BYTES >> 10)));

@@ -1,10 +1,11 @@
 //! Reads app files.
 
 use std::fs;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use mesita_base::text;
-use mesita_client::local::folder;
+use mesita_client::local::{folder, pipes};
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::read_document;
 use serde_json::Value;
@@ -69,7 +70,9 @@ pub fn text_of(path: &Path) -> Result<String> {
     if size > MAX_FILE_BYTES {
         return Err(failed(format!("it has {size} bytes, and at most {MAX_FILE_BYTES} are allowed")));
     }
-    let bytes = fs::read(path).map_err(|error| failed(error.to_string()))?;
+    let mut bytes = Vec::new();
+    let read = pipes::open(path).and_then(|mut file| file.read_to_end(&mut bytes));
+    read.map_err(|error| failed(error.to_string()))?;
     text::decode(&bytes).map_err(|problem| failed(problem.to_owned()))
 }
 

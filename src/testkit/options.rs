@@ -179,6 +179,10 @@ impl Files for WithOverrides<'_> {
         }
     }
 
+    fn is_pipe(&self, path: &Path) -> bool {
+        DiskFiles.is_pipe(path)
+    }
+
     fn names(&self, folder: &Path) -> Vec<String> {
         DiskFiles.names(folder)
     }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
+use std::thread::JoinHandle;
 
 use serde_json::{Value, json};
 
@@ -116,4 +117,41 @@ fn a_link_starts_a_cluster_whose_project_flags_choose_in_any_folder() {
     assert!(elsewhere(&["images", "-f", file]).contains(&format!("{}-web-1", shop.name)));
     elsewhere(&["-f", file, "down"]);
     assert_eq!(shop.containers("web").len(), 0);
+}
+
+/// Makes a named pipe, and writes to it once. The thread ends when a command has opened the pipe.
+fn feed_pipe(path: &Path, text: &'static str) -> JoinHandle<()> {
+    assert!(path.exists() || Command::new("mkfifo").arg(path).status().expect("mkfifo").success());
+    let path = path.to_owned();
+    std::thread::spawn(move || fs::write(path, text).expect("written"))
+}
+
+#[test]
+fn pipes_give_their_values_also_after_the_program_has_replaced_itself() {
+    let folder = tempfile::tempdir().expect("a folder");
+    // A variable of Compose makes the program start again, with that in its environment.
+    let writers = [
+        (".env", "COMPOSE_PROJECT_NAME=shop\nTAG=7"),
+        ("compose.yaml", "services: {web: {image: 'web:$TAG', env_file: web.env}}"),
+        ("web.env", "A=piped"),
+    ]
+    .map(|(name, text)| feed_pipe(&folder.path().join(name), text));
+    let output = output_of(program().args(["compose", "config"]).current_dir(folder.path()));
+    let (code, shown, errors) = parts(&output);
+    assert_eq!(code, Some(0), "{errors}");
+    assert!(["name: shop", "image: web:7", "A: piped"].iter().all(|line| shown.contains(line)), "{shown}");
+    writers.into_iter().for_each(|writer| writer.join().expect("it has written"));
+}
+
+#[test]
+fn a_container_gets_the_variables_and_the_secret_of_pipes() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let web = shop.service("sleep 999", json!({ "secrets": ["key"], "environment": { "A": "$A" } }));
+    shop.save(&json!({ "services": { "web": web }, "secrets": { "key": { "file": "key" } } }));
+    let writers = [("env", "A=variable"), ("key", "secret")]
+        .map(|(name, text)| feed_pipe(&shop.path().join(name), text));
+    shop.says(&["up", "-d", "--env-file", "env"]);
+    writers.into_iter().for_each(|writer| writer.join().expect("it has written"));
+    let said = shop.says(&["exec", "-T", "web", "sh", "-c", "echo $A $(cat /run/secrets/key)"]);
+    assert_eq!(said, "variable secret\n");
 }

@@ -18,6 +18,7 @@ use super::args::{Command, ComposeCli};
 use super::context::Context;
 use super::docker_flags::DockerFlags;
 use super::flags::ComposeFlags;
+use super::pipe_handover;
 use super::progress::Progress;
 use super::{config, images, inspect, lifecycle, sessions, usage};
 use crate::args::Cli;
@@ -150,6 +151,8 @@ fn start(command: Command, mut flags: ComposeFlags, own: &Cli, creates_container
 /// Gives this process the variables that Docker's flags stand for, and the `COMPOSE_*` variables of `.env`. A process cannot
 /// change its environment safely, so if one of them is missing, the program replaces itself and does not return.
 fn complete_environment(flags: &ComposeFlags) -> Result<()> {
+    let lost = |error| ClientError::new(format!("the content of a pipe cannot be kept: {error}"));
+    pipe_handover::take().map_err(lost)?;
     let mut changes = flags.docker.as_variables()?;
     let variables = reader::first_variables(&flags.request()?, &DiskFiles).into_iter();
     let of_compose = variables
@@ -167,6 +170,7 @@ fn complete_environment(flags: &ComposeFlags) -> Result<()> {
             None => again.env_remove(name),
         };
     }
+    let _inherited = pipe_handover::give(&mut again).map_err(lost)?;
     Err(ClientError::new(format!(
         "this program cannot start with the variables of the project: {}",
         again.exec()

@@ -17,6 +17,7 @@ mod inspect;
 mod lifecycle;
 mod log_lines;
 mod phrases;
+mod pipe_handover;
 mod progress;
 mod sessions;
 mod usage;

@@ -11,6 +11,7 @@ use mesita_base::text;
 use mesita_compose::reader::{self, FileError, Files, Loaded, Problem, Request};
 
 use super::clusters::{self, RunningCluster};
+use super::pipes;
 use super::project::Project;
 use super::record::{EngineChoice, ProjectRecord, started_in_folder};
 use crate::{ClientError, Result};
@@ -220,7 +221,11 @@ impl Files for DiskFiles {
         if path == Path::new("-") {
             return STANDARD_INPUT.get_or_init(|| read_text(&mut io::stdin())).clone();
         }
-        read_text(&mut fs::File::open(path).map_err(unreadable)?)
+        read_text(&mut pipes::open(path).map_err(unreadable)?)
+    }
+
+    fn is_pipe(&self, path: &Path) -> bool {
+        pipes::is_pipe(path)
     }
 
     fn names(&self, folder: &Path) -> Vec<String> {
@@ -290,6 +295,10 @@ impl Files for ReadFiles {
     fn read_text(&self, path: &Path) -> Result<String, FileError> {
         self.add(path);
         DiskFiles.read_text(path)
+    }
+
+    fn is_pipe(&self, path: &Path) -> bool {
+        DiskFiles.is_pipe(path)
     }
 
     fn names(&self, folder: &Path) -> Vec<String> {

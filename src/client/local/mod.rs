@@ -2,5 +2,6 @@
 
 pub mod clusters;
 pub mod folder;
+pub mod pipes;
 pub mod project;
 pub mod record;

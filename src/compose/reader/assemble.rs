@@ -193,7 +193,7 @@ impl<'a> Assembler<'a> {
         let outer = &at.source.variables;
         let mut values = BTreeMap::new();
         if env_files.is_empty() {
-            self.read_env_file(&folder.join(".env"), outer, &mut values);
+            self.read_default_env_file(&folder, outer, &mut values);
         }
         for name in env_files.iter().filter(|name| *name != "/dev/null") {
             let path = at.path(name);
@@ -203,6 +203,22 @@ impl<'a> Assembler<'a> {
             self.read_env_file(&path, outer, &mut values);
         }
         Some(Part { files, folder, variables: Arc::new(Variables::within(outer, values)) })
+    }
+
+    /// Adds the variables of `.env` in a folder. It need not exist, but a pipe that fails must not count as empty.
+    pub(super) fn read_default_env_file(
+        &self,
+        folder: &Path,
+        outer: &Variables,
+        values: &mut BTreeMap<String, String>,
+    ) {
+        let path = folder.join(".env");
+        match self.texts.read(&path) {
+            Err(error) if self.texts.files.is_pipe(&path) => {
+                self.diagnostics.problem_outside(self.texts.unreadable(&path, &error));
+            }
+            _ => self.read_env_file(&path, outer, values),
+        }
     }
 
     /// Adds the variables of an environment file, if it can be read. Those in `outer` win inside the file.

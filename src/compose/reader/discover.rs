@@ -75,7 +75,7 @@ fn read_env_files(request: &Request, folder: &Path, assembler: &Assembler<'_>, v
     let is_disabled =
         variables.get("COMPOSE_DISABLE_ENV_FILE").is_some_and(|value| ["1", "true"].contains(&value));
     if chosen.is_empty() && !is_disabled {
-        assembler.read_env_file(&folder.join(".env"), variables, &mut values);
+        assembler.read_default_env_file(folder, variables, &mut values);
     }
     variables.add_missing(values);
 }

@@ -32,6 +32,7 @@ pub mod model;
 mod node;
 mod normalize;
 pub(crate) mod not_honoured;
+mod pipes;
 mod problem;
 mod replicas;
 mod short_syntax;
@@ -153,7 +154,10 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
     let project = merged.as_ref().and_then(|merged| {
         let services =
             request.services.iter().map(|name| replicas::declared_name(&merged.document, name)).collect();
-        typed_project(&Request { services, ..request.clone() }, merged, &texts, &diagnostics)
+        let request = Request { services, ..request.clone() };
+        let mut project = typed_project(&request, merged, &texts, &diagnostics)?;
+        pipes::read_mounted(&mut project, &request, &texts, &diagnostics);
+        Some(project)
     });
     let Some((merged, mut project)) = merged.zip(project).filter(|_| !diagnostics.has_problems()) else {
         return Err(diagnostics.finish().err().unwrap_or_default());

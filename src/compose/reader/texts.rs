@@ -16,6 +16,11 @@ pub trait Files {
     /// The file does not exist or is not readable as text.
     fn read_text(&self, path: &Path) -> Result<String, FileError>;
 
+    /// Whether a file is a pipe. [`Files::read_text`] must give its text each time, but a container cannot mount it.
+    fn is_pipe(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Names of the files in a folder, in any order. Empty if the folder is not readable.
     fn names(&self, folder: &Path) -> Vec<String>;
 }

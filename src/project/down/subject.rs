@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use crate::local::project_state::{DeploymentRecord, ProjectState};
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
+use mesita_client::local::pipes;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::{EngineChoice, ProjectRecord};
 use mesita_client::{ClientError, Result};
@@ -81,7 +82,7 @@ fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Re
 
 fn of_files(request: &Request) -> Result<Project> {
     let use_name = "--project-name stops a project without its files";
-    if let Some(missing) = request.files.iter().find(|file| !file.is_file()) {
+    if let Some(missing) = request.files.iter().find(|file| !file.is_file() && !pipes::is_pipe(file)) {
         return Err(ClientError::usage(format!("{} is not a file", missing.display())).hint(use_name));
     }
     folder::locate(request)

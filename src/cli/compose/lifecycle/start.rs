@@ -22,8 +22,8 @@ pub(in crate::compose) struct Start {
 }
 
 pub(super) async fn run(mut arguments: Start, context: &Context) -> Result<()> {
-    // This undoes `mesita stop`, which takes one name for all replicas. A pipe can be read only once.
-    if !arguments.services.is_empty() && context.flags.files.iter().all(|file| file.is_file()) {
+    // This undoes `mesita stop`, which takes one name for all replicas.
+    if !arguments.services.is_empty() {
         arguments.services = context.with_replicas(&arguments.services);
     }
     let existing = context.existing(&arguments.services).await?;

@@ -74,7 +74,7 @@ pub(super) fn project(
         read_services(&services, choices, &mut definitions, texts, &mut project, diagnostics);
         build::copy_base_services(&mut project, diagnostics);
         add_default_network(&mut project);
-        warn_of_owners(&project, diagnostics);
+        warn_of_owners(&project, texts, diagnostics);
         project
     })
 }
@@ -217,7 +217,7 @@ fn add_default_network(project: &mut Project) {
 }
 
 /// Warns of owners and permissions for files that are mounted as they are.
-fn warn_of_owners(project: &Project, diagnostics: &Diagnostics) {
+fn warn_of_owners(project: &Project, texts: &Texts<'_>, diagnostics: &Diagnostics) {
     for (name, service) in &project.services {
         let secret = |mount: &FileMount| project.secrets.get(&mount.source).map(|secret| &secret.content);
         let config = |mount: &FileMount| project.configs.get(&mount.source).map(|config| &config.content);
@@ -227,7 +227,12 @@ fn warn_of_owners(project: &Project, diagnostics: &Diagnostics) {
             let given =
                 [("uid", mount.uid.is_some()), ("gid", mount.gid.is_some()), ("mode", mount.mode.is_some())];
             let key = given.iter().find(|(_, is_given)| *is_given);
-            if let (Some((key, _)), Some(FileContent::File(_) | FileContent::Stored(_))) = (key, content) {
+            let is_written = match content {
+                Some(FileContent::File(path)) => texts.files.is_pipe(path),
+                Some(FileContent::Stored(_)) => false,
+                Some(FileContent::Text(_)) | None => true,
+            };
+            if let Some((key, _)) = key.filter(|_| !is_written) {
                 let path = format!("services.{name}.{section}.{key}");
                 let kind = WarningKind::NotHonoured { reason: not_honoured::FILE_OWNER };
                 diagnostics.warning(Some(mount.position.clone()), &path, kind);
