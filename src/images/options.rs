@@ -11,7 +11,7 @@ const CONCURRENT_IMAGES: usize = 4;
 /// How images are built and pulled. The default is what `mesita up` does.
 #[derive(Clone, Debug, Default)]
 pub struct ImageOptions {
-    /// Whether the command behaves as Docker Compose does. Then images get Compose's labels, the steps of builds have
+    /// Whether the command behaves as Docker Compose does. Then new images get Compose's labels, the steps of builds have
     /// numbers, a missing image is looked for in its registry before it is built, and a build lacks nothing that the file
     /// promises it.
     pub is_compose: bool,

@@ -79,13 +79,7 @@ pub(super) fn plan(
     let mut jobs: Vec<Job> = Vec::new();
     for (name, target) in targets {
         let is_built = rebuild || target.pull_policy == PullPolicy::Build;
-        add_build(
-            &mut jobs,
-            name,
-            target,
-            is_built && options.purpose != BuildPurpose::Forbidden,
-            options.is_compose,
-        );
+        add_build(&mut jobs, name, target, is_built && options.purpose != BuildPurpose::Forbidden);
     }
     for (position, job) in jobs.iter().enumerate() {
         let same = |other: &&Job| other.names().iter().any(|name| job.has_name(name));
@@ -144,14 +138,14 @@ pub(super) fn stages(mut jobs: Vec<Job>, targets: &Targets) -> Result<Vec<Vec<Jo
     Ok(stages)
 }
 
-/// Adds a service that is built, to an equal build if there is one. With `has_service_label`, builds are equal only
-/// if their images have one name; that image gets the labels of the first service.
-fn add_build(jobs: &mut Vec<Job>, name: &str, target: &Target, is_built: bool, has_service_label: bool) {
+/// Adds a service that is built, to an equal build if there is one. Builds with different labels are equal only if their
+/// images have one name; that image gets the labels of the first service.
+fn add_build(jobs: &mut Vec<Job>, name: &str, target: &Target, is_built: bool) {
     let Target { build, image, .. } = target;
     // Docker compose: `always` prefers the registry for an image that has a name there.
     let is_pulled = target.pull_policy == PullPolicy::Always && target.is_named;
     for job in &mut *jobs {
-        let ignores_labels = has_service_label && job.has_name(image);
+        let ignores_labels = job.has_name(image);
         let is_equal = |other: &Build| {
             let labels = if ignores_labels { &other.labels } else { &build.labels };
             *other == Build { tags: other.tags.clone(), labels: labels.clone(), ..build.clone() }

@@ -115,3 +115,28 @@ fn the_image_of_a_context_is_built_first_even_if_its_service_is_disabled() {
     let expected = ["build shop-c for c", "build shop-b for b", "build shop-a for a"];
     assert_eq!(planned(compose, true).expect("valid"), expected);
 }
+
+#[test]
+fn a_build_keeps_the_labels_of_its_image_unless_another_project_has_built_that() {
+    let request = Request { current_directory: "/shop".into(), ..Request::default() };
+    let compose = "services: { web: { build: { context: ., labels: [own=1] } }, worker: { build: { context: ., labels: [own=1] } } }";
+    let project = load(&request, &OneFile(compose)).expect("a valid file").project;
+    let targets_of = |name: &str, is_compose: bool| {
+        let options = ImageOptions { is_compose, ..ImageOptions::default() };
+        super::super::targets::targets(name, &project.services, &options).expect("targets")
+    };
+    let builds = |targets: &Targets| Vec::from_iter(targets.values().map(|target| target.build.clone()));
+    for is_compose in [false, true] {
+        for (earlier, expected) in [
+            (targets_of("shop", false), targets_of("shop", false)),
+            (targets_of("shop", true), targets_of("shop", true)),
+            (targets_of("other", true), targets_of("shop", is_compose)),
+        ] {
+            let mut targets = targets_of("shop", is_compose);
+            for (name, target) in &mut targets {
+                target.keep_compose_labels("shop", &earlier[name].build.labels.clone().into_iter().collect());
+            }
+            assert_eq!(builds(&targets), builds(&expected), "is_compose: {is_compose}");
+        }
+    }
+}

@@ -39,8 +39,10 @@ pub(super) async fn run(
     reads_facts: bool,
     events: Events<'_>,
 ) -> Result<BTreeMap<String, ImageFacts>, PrepareError> {
-    let targets = targets::targets(request.project, request.services, options)?;
-    let jobs = plan::plan(request.project, request.services, &targets, request.rebuild, options)?;
+    let mut targets = targets::targets(request.project, request.services, options)?;
+    let plan =
+        |targets: &Targets| plan::plan(request.project, request.services, targets, request.rebuild, options);
+    let mut jobs = plan(&targets)?;
     let mut found = BTreeMap::new();
     if jobs.is_empty() {
         return Ok(found);
@@ -50,6 +52,11 @@ pub(super) async fn run(
     }
     let engine = Engine::default();
     let client = engine.client().await?;
+    if matches!(options.purpose, BuildPurpose::Run | BuildPurpose::Store) {
+        keep_compose_labels(client, request.project, &mut targets).await?;
+        // The labels decide which services share a build.
+        jobs = plan(&targets)?;
+    }
     let (logins, steps) = (&request.logins, &AtomicU32::new(0));
     let preparation = &Preparation {
         client,
@@ -70,6 +77,21 @@ pub(super) async fn run(
         found.extend(images.into_iter().flatten().filter(|(name, _)| request.services.contains_key(name)));
     }
     Ok(found)
+}
+
+/// Lets each build go on with the labels of the image that it replaces.
+async fn keep_compose_labels(
+    client: &bollard::Docker,
+    project: &str,
+    targets: &mut Targets,
+) -> Result<(), PrepareError> {
+    for target in targets.values_mut() {
+        if let Some(image) = find_image_for(client, &target.image, target.platform.as_deref()).await? {
+            let labels = image.config.and_then(|config| config.labels);
+            target.keep_compose_labels(project, &labels.unwrap_or_default());
+        }
+    }
+    Ok(())
 }
 
 fn engine_error(problem: String) -> PrepareError {

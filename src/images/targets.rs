@@ -1,6 +1,6 @@
 //! Completes the builds of a project with the options of the command. Uses no engine.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use mesita_api::kept_container::{COMPOSE_VERSION, compose_labels};
 use mesita_compose::apps::image_name;
@@ -25,6 +25,22 @@ pub(super) struct Target {
     pub(super) pull_policy: PullPolicy,
     /// Services that are built first, although the build does not name them as contexts.
     pub(super) after: BTreeSet<String>,
+}
+
+impl Target {
+    /// Gives the build the labels of Compose that its `present` image has, and no others. Labels are part of an image's id. So
+    /// a build from the cache gives the same image, and its containers stay, whichever command has built it before.
+    pub(super) fn keep_compose_labels(&mut self, project: &str, present: &HashMap<String, String>) {
+        if present.get(compose_labels::PROJECT).is_some_and(|owner| owner != project) {
+            return;
+        }
+        for key in [compose_labels::PROJECT, compose_labels::SERVICE, compose_labels::VERSION] {
+            match present.get(key) {
+                Some(value) => self.build.labels.insert(key.to_owned(), value.clone()),
+                None => self.build.labels.remove(key),
+            };
+        }
+    }
 }
 
 /// Returns the builds that `services` need.

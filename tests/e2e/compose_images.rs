@@ -97,3 +97,25 @@ fn pull_gets_an_image_with_the_login_of_the_user() {
     assert!(pulled.status.success() && progress.contains(&format!("{} Pulled", image.name)), "{progress}");
     assert_eq!(engine("GET", &format!("/images/{}/json", image.name), b"").0, 200);
 }
+
+#[test]
+fn a_build_from_the_cache_keeps_the_containers_whichever_command_has_built_their_image() {
+    let (compose, own): (&[&str], &[&str]) = (&["compose", "up"], &["up"]);
+    for (first, second) in [(compose, own), (own, compose)] {
+        let Some(shop) = ComposeFolder::new() else { return };
+        let _images = ["web", "worker"].map(|service| Image { name: format!("{}-{service}", shop.name) });
+        let dockerfile = format!("FROM {}\nCMD [\"sleep\", \"999\"]\n", shop.name);
+        fs::write(shop.path().join("Dockerfile"), &dockerfile).expect("written");
+        let service = json!({ "build": ".", "stop_grace_period": "0s" });
+        shop.save(&json!({ "services": { "web": service, "worker": service } }));
+        let containers_after = |command: &[&str]| {
+            shop.says(&[command, &["-d", "--build"]].concat());
+            ["web", "worker"].map(|service| shop.containers(service)[0]["Id"].clone())
+        };
+        let before = containers_after(first);
+        assert_eq!(containers_after(second), before, "after {first:?}");
+        fs::write(shop.path().join("Dockerfile"), dockerfile + "ENV A=1\n").expect("written");
+        assert_ne!(containers_after(second)[0], before[0], "another image replaces them");
+        shop.says(&["down"]);
+    }
+}
