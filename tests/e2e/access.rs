@@ -234,12 +234,17 @@ fn streams_end_when_their_token_is_revoked() {
             streams.push(wait_for("the token to arrive", subscribe));
         }
     }
-    let scheduler = wait_for("the leader", || {
+    let mut scheduler = wait_for("the leader", || {
         nodes.iter().find_map(|node| open(node, &secret, "POST", "/api/v1/scheduler", &subscribe))
     });
+    // The status comes before the registry has the framework, so a revocation could overtake SUBSCRIBED.
+    let mut said = String::new();
+    while !said.contains("SUBSCRIBED") {
+        assert!(scheduler.read_line(&mut said).expect("a line in time") > 0, "no SUBSCRIBED in {said}");
+    }
     cluster(&nodes[0], &["token", "revoke", "ci"]);
     let said = rest_of(scheduler);
-    assert!(said.contains("SUBSCRIBED") && said.contains("was revoked"), "{said}");
+    assert!(said.contains("was revoked"), "{said}");
     for stream in streams {
         rest_of(stream);
     }
