@@ -25,7 +25,8 @@ pub(crate) async fn start_master(
     let registry = Registry::start(jobs, store, config, None, Arc::clone(clock)).await.unwrap();
     let (config, log) = (Config::new(address), Diagnostics::default());
     let master = Master::start(jobs, config, registry.clone(), Arc::clone(clock), log);
-    let handles = MasterHandles { scheduler: master.clone(), operator: master.clone(), workers: None };
+    let handles =
+        MasterHandles { scheduler: master.clone(), operator: master.clone(), workers: None, ports: None };
     let services = Services::start(
         jobs,
         registry.clone(),

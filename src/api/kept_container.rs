@@ -132,7 +132,7 @@ pub struct KeptContainer {
 pub struct RestoredImage {
     /// New containers get this image if their engine has it.
     pub id: String,
-    /// The image that the rollback takes back. An engine that has only this one under the name cannot start the service.
+    /// Another image that has had the name since. If it is set, the name cannot stand in for the earlier image.
     pub replaced_id: Option<String>,
 }
 

@@ -21,6 +21,8 @@ pub mod documents;
 mod error;
 pub mod faults;
 pub mod fetch;
+#[doc(hidden)]
+pub mod forwarding;
 pub mod history;
 pub mod host_power;
 pub mod http_names;
@@ -45,6 +47,8 @@ pub mod project_scope;
 pub mod projects;
 pub mod quota;
 pub mod recordio;
+#[doc(hidden)]
+pub mod release_inputs;
 pub mod releases;
 pub mod replicas;
 pub mod resources;

@@ -348,7 +348,7 @@ fn for_engine(check: &v1::HealthCheck, settings: &HealthSettings) -> Option<Engi
     })
 }
 
-fn value<'a>(labels: &'a v1::Labels, name: &str) -> Option<&'a str> {
+pub(crate) fn value<'a>(labels: &'a v1::Labels, name: &str) -> Option<&'a str> {
     labels
         .labels
         .iter()

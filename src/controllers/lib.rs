@@ -23,5 +23,7 @@ pub use instances::{EndedInstance, Health, InstanceView, describe};
 pub use jobs::Jobs;
 pub use operations::{Operations, Records, Scale};
 pub use plan::plan;
-pub use releases::{OpenRelease, PlannedRelease, Releases, container_name};
+pub use releases::{
+    OpenRelease, PlannedRelease, Releases, RestoredService, container_name, kept_images, restored_services,
+};
 pub use view::{Items, ServicesView, View};

@@ -335,7 +335,14 @@ impl ServiceNetwork for Services {
         network: EngineNetwork,
         services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
     ) -> Option<ServiceAddresses> {
-        let services = self.0.own.needed_addresses(services).await?;
+        self.forward(network, self.0.own.needed_addresses(services).await?).await
+    }
+
+    async fn forward(
+        &self,
+        network: EngineNetwork,
+        services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
+    ) -> Option<ServiceAddresses> {
         let (guard, answer) = self.0.hold(Lease::of_services(network, services.into_iter()));
         let services = held(answer).await?.services().into_iter();
         let addresses = services.filter_map(|(service, address)| Some((service, address?))).collect();

@@ -27,6 +27,10 @@ const UNUSED_IMAGE_RETENTION: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Images(BTreeMap<String, Arc<StoredImage>>);
 
+/// The images that apps have used, each with the time at which a client had last named it then.
+#[derive(Clone, Debug, Default)]
+pub struct ImagesInUse(BTreeMap<String, i64>);
+
 /// A change of the images. Only masters that know version 10 of the registry's commands understand it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ImageChange {
@@ -106,16 +110,28 @@ impl State {
         self.kept_definitions().into_iter().flat_map(archives_in).chain(of_images).collect()
     }
 
-    /// The pinned names of the images that neither an app nor a user needs any more.
+    /// The pinned names of the images that neither an app nor a user needs any more. `seen` has the images that earlier calls
+    /// have found in an app. Such an image goes at once, unless a client has named it again since.
     #[must_use]
-    pub fn unused_images(&self, now: Timestamp) -> Vec<String> {
+    pub fn unused_images(&self, now: Timestamp, seen: &mut ImagesInUse) -> Vec<String> {
+        seen.0.retain(|name, _| self.images().0.contains_key(name));
+        if self.images().count() == 0 {
+            return Vec::new();
+        }
         let used: BTreeSet<&str> = self.kept_definitions().into_iter().flat_map(pins_in).collect();
-        let is_unused = |image: &&StoredImage| {
+        let mut unused = Vec::new();
+        for image in self.images().iter() {
+            if pin_of(&image.name).is_some_and(|pin| used.contains(pin)) {
+                seen.0.insert(image.name.clone(), image.stored_ns);
+                continue;
+            }
+            let is_dropped = seen.0.get(&image.name) == Some(&image.stored_ns);
             let is_old = now.since(Timestamp::from_nanos(image.stored_ns)) > UNUSED_IMAGE_RETENTION;
-            let is_in_app = pin_of(&image.name).is_some_and(|pin| used.contains(pin));
-            image.aliases.is_empty() && is_old && !is_in_app
-        };
-        self.images().iter().filter(is_unused).map(|image| image.name.clone()).collect()
+            if image.aliases.is_empty() && (is_dropped || is_old) {
+                unused.push(image.name.clone());
+            }
+        }
+        unused
     }
 
     /// An app or a pod that uses an image under this name, or under one that would go with it: without its pinned name,
@@ -260,15 +276,24 @@ mod tests {
             change(&mut state, ImageChange::Put(image));
         }
         assert_eq!(state.needed_archives(), BTreeSet::from([1, 2, 3, 9].map(archive)));
-        assert_eq!(state.unused_images(Timestamp::default().after(HOUR)), [""; 0], "an app may follow");
+        let seen = &mut ImagesInUse::default();
+        assert_eq!(state.unused_images(Timestamp::default().after(HOUR), seen), [""; 0], "an app may follow");
         let later = Timestamp::default().after(2 * HOUR);
-        assert_eq!(state.unused_images(later), [image("web", 2, &[]).name]);
+        assert_eq!(state.unused_images(later, seen), [image("web", 2, &[]).name]);
         for version in 2..=5 {
             deploy(&mut state, version, "web:2", "/srv");
             assert!(state.needed_archives().contains(&archive(9)), "version {version}");
         }
         deploy(&mut state, 6, "web:2", "/srv");
         assert_eq!(state.needed_archives(), BTreeSet::from([1, 2, 3].map(archive)));
-        assert!(state.unused_images(later).contains(&used.name));
+        let now = Timestamp::default();
+        assert_eq!(
+            state.unused_images(now, seen),
+            std::slice::from_ref(&used.name),
+            "it goes with its last user"
+        );
+        assert!(state.unused_images(later, &mut ImagesInUse::default()).contains(&used.name));
+        change(&mut state, ImageChange::Put(StoredImage { stored_ns: 9, ..used }));
+        assert_eq!(state.unused_images(now, seen), [""; 0], "a client is about to deploy it again");
     }
 }

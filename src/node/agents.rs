@@ -161,6 +161,12 @@ impl Agents {
         agent_config.ip_address = if host.is_unspecified() { mesita_os::host::address() } else { host };
         agent_config.peer_address.clone_from(&self.link.peer_address);
         agent_config.attributes = attributes(config);
+        #[cfg(feature = "docker")]
+        if config.peers.is_some() && config.executor != Executor::Fake {
+            agent_config
+                .attributes
+                .extend(Box::pin(mesita_docker::engine::proxy_ability()).await.attribute());
+        }
         agent_config.domain.clone_from(&config.agent_fault_domain);
         agent_config.retention.delay = config.gc_delay;
         agent_config.is_whole_node = config.masters == 0 && config.agents == 1;

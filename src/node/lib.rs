@@ -31,6 +31,7 @@ pub mod membership;
 mod metrics;
 mod ordered_stop;
 mod permissions;
+mod port_check;
 mod ports;
 mod renamed;
 mod sessions;

@@ -373,6 +373,7 @@ fn start_services(
         scheduler: master.clone(),
         operator: master.clone(),
         workers: environment.workers(),
+        ports: super::port_check::machine_ports(&environment.config),
     };
     let (registry, clock, keys) = (registry.clone(), Arc::clone(clock), environment.secret_keys.clone());
     mesita_marathon::run::Handle::start(jobs, registry, master, clock, prober, address, keys)

@@ -86,6 +86,7 @@ impl Agent {
             keeps_logs: false,
             volume_claims: Vec::new(),
             grace_seconds: None,
+            forwarding: Default::default(),
             fetch_cache: std::path::PathBuf::new(),
             host_addresses: BTreeMap::new(),
             networks: BTreeMap::new(),

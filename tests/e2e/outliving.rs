@@ -86,6 +86,7 @@ impl LauncherFixture {
             keeps_logs: false,
             volume_claims: Vec::new(),
             grace_seconds: None,
+            forwarding: Default::default(),
             fetch_cache: std::path::PathBuf::new(),
             host_addresses: std::collections::BTreeMap::new(),
             networks: std::collections::BTreeMap::new(),

@@ -210,10 +210,14 @@ fn the_primary_gets_its_port_when_that_is_free_and_stays_reachable_through_an_up
     file["services"]["db"]["ports"] = json!([format!("{address}:7")]);
     file["services"]["web"]["links"] = json!(["db:postgres"]);
     shop.save(&file);
+    let refused = shop.run(&["up", "-d"]);
+    let said = String::from_utf8_lossy(&refused.stderr);
+    let holder = format!("db needs the port {address}, but the process");
+    assert!(!refused.status.success() && said.contains(&holder), "{said}");
+    drop(taken);
     shop.says(&["up", "-d"]);
     shop.says(&["exec", "db-2", "touch", "/data/primary"]);
     await_page(&shop, "postgres", "db-2\n");
-    drop(taken);
     let greeting =
         wait_for("the port", || BufReader::new(TcpStream::connect(address).ok()?).lines().next()?.ok());
     assert_eq!(greeting, "db-2");

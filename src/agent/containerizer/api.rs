@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_api::projects::{Prune, Pruned};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
 use mesita_base::id::{AgentId, ContainerId};
 
 use super::ContainerError;
@@ -69,6 +70,12 @@ pub trait Containerizer: Send + Sync {
     /// Removes what a compose project no longer needs. The default is for containerizers that keep nothing.
     async fn prune(&self, _request: Prune) -> Result<Pruned, ContainerError> {
         Ok(Pruned::default())
+    }
+
+    /// Keeps the images of a project's releases, frees its other ones, and returns what the named services lack. The default is
+    /// for containerizers without images.
+    async fn keep_inputs(&self, _inputs: ReleaseInputs) -> Result<MissingInputs, ContainerError> {
+        Ok(MissingInputs::default())
     }
 
     /// Kills every container at once and waits until all are gone, for at most `timeout`. The agent calls this when

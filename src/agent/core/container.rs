@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use mesita_api::copies::VolumeClaim;
+use mesita_api::forwarding::Forwarding;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::secrets::SecretValue;
 use mesita_api::task_labels::{NetworkSettings, TaskService};
@@ -74,6 +75,8 @@ pub struct LaunchSpec {
     pub networks: BTreeMap<String, NetworkSettings>,
     /// The service of a compose project that the task belongs to, and the names of the others.
     pub service: Option<TaskService>,
+    /// What the proxy of the node forwards for this service.
+    pub forwarding: Forwarding,
     /// The container whose sandbox and network this one shares; `None` for a container of its own.
     pub parent: Option<ContainerId>,
     /// Host directories that appear in the container or its sandbox.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesita_api::forwarding::Forwarding;
 use mesita_api::resources::{Resources, Scalar};
 use mesita_api::task_labels::{TaskLabels, grace_seconds};
 use mesita_api::v1;
@@ -216,6 +217,7 @@ pub(super) fn base(
         keeps_logs: false,
         volume_claims: Vec::new(),
         grace_seconds: None,
+        forwarding: Forwarding::default(),
         fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
     }
 }
@@ -259,6 +261,8 @@ fn with_task(config: &Config, spec: LaunchSpec, info: &v1::TaskInfo) -> LaunchSp
         keeps_logs: labels.keeps_logs,
         volume_claims: labels.volume_claims,
         grace_seconds: grace_seconds(info),
+        // Only the service framework sets this label.
+        forwarding: Forwarding::of(info).unwrap_or_default(),
         secrets: secrets::of_task(&config.work_dir, &spec.container_id, info),
         ..with_resources(spec, &info.resources)
     }

@@ -1,9 +1,10 @@
-//! Answers calls that clients sent to a master, over the connection to that master: those of the agent's API, and the
-//! removal of volumes and of what projects leave behind.
+//! Answers calls that clients sent to a master, over the connection to that master: those of the agent's API, the
+//! removal of volumes and of what projects leave behind, and the care for the images of releases.
 
 use mesita_api::ApiError;
 use mesita_api::agent_protocol::{AgentAnswer, AgentCall, FromAgent, from_agent};
 use mesita_api::interfaces::answer;
+use mesita_api::release_inputs::InputsCall;
 use mesita_api::v1::agent;
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -31,6 +32,10 @@ pub(super) fn answer_call(handle: Handle, to_master: mpsc::Sender<FromAgent>, as
 async fn outcome(handle: &Handle, asked: &AgentCall) -> Result<Vec<u8>, ApiError> {
     if let Some(request) = &asked.prune {
         let invalid = |error: serde_json::Error| ApiError::Invalid(error.to_string());
+        let call: InputsCall = serde_json::from_str(request).map_err(invalid)?;
+        if let Some(inputs) = call.release_inputs {
+            return serde_json::to_vec(&handle.keep_inputs(inputs).await?).map_err(invalid);
+        }
         let pruned = handle.prune(serde_json::from_str(request).map_err(invalid)?).await?;
         return serde_json::to_vec(&pruned).map_err(invalid);
     }

@@ -13,6 +13,7 @@ use mesita_api::interfaces::{
 };
 use mesita_api::metrics::to_list;
 use mesita_api::projects::{Prune, Pruned};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
 use mesita_api::v1::agent::response::WaitContainer;
 use mesita_api::v1::{self, agent, executor};
 use mesita_api::{ApiError, validate};
@@ -163,6 +164,15 @@ impl Handle {
     pub(super) async fn prune(&self, request: Prune) -> Result<Pruned, ApiError> {
         let Ok(containerizer) = self.shared.containerizer(Kind::Docker) else { return Ok(Pruned::default()) };
         containerizer.prune(request).await.map_err(|error| ApiError::Conflict(error.to_string()))
+    }
+
+    /// See [`Containerizer::keep_inputs`].
+    pub(super) async fn keep_inputs(&self, inputs: ReleaseInputs) -> Result<MissingInputs, ApiError> {
+        let Ok(containerizer) = self.shared.containerizer(Kind::Docker) else {
+            // An agent without Docker needs no images.
+            return Ok(MissingInputs::default());
+        };
+        containerizer.keep_inputs(inputs).await.map_err(|error| ApiError::Conflict(error.to_string()))
     }
 
     /// Removes a volume of the Docker engine ([`Containerizer::remove_volume`]).

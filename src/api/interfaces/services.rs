@@ -41,6 +41,16 @@ pub trait ServiceNetwork: fmt::Debug + Send + Sync {
         services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
     ) -> Option<ServiceAddresses>;
 
+    /// Like [`ServiceNetwork::join`], but also if all instances run on this machine.
+    #[doc(hidden)]
+    async fn forward(
+        &self,
+        network: EngineNetwork,
+        services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
+    ) -> Option<ServiceAddresses> {
+        self.join(network, services).await
+    }
+
     /// The names of all services that run, now and after each change. There are none while all instances run on this
     /// machine.
     fn names_of_services(&self) -> watch::Receiver<Arc<NamesOfServices>>;

@@ -19,6 +19,7 @@ use crate::negotiate::Encoding;
 use crate::page::OfferRefusal;
 use crate::pieces::Pieces;
 use crate::projects::{Prune, Pruned};
+use crate::release_inputs::{MissingInputs, ReleaseInputs};
 use crate::v1::{self, agent, executor, master, scheduler};
 use crate::{ApiError, agent_protocol, marathon};
 
@@ -133,6 +134,19 @@ pub trait OperatorApi: Send + Sync {
     /// # Errors
     /// `NotFound`, `Unavailable`: the agent is not connected. `Conflict`: its engine does not answer.
     async fn prune(&self, _agent_id: AgentId, _request: Prune) -> Result<Pruned, ApiError> {
+        Err(ApiError::NotImplemented("only a master's own process can ask for this".to_owned()))
+    }
+
+    /// Has an agent keep the images of a project's releases, and returns what it lacks.
+    ///
+    /// # Errors
+    /// As for [`OperatorApi::prune`].
+    #[doc(hidden)]
+    async fn keep_inputs(
+        &self,
+        _agent_id: AgentId,
+        _inputs: ReleaseInputs,
+    ) -> Result<MissingInputs, ApiError> {
         Err(ApiError::NotImplemented("only a master's own process can ask for this".to_owned()))
     }
 

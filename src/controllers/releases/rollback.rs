@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::archives::SnapshotPath;
-use mesita_api::kept_container::{KeptContainer, RestoredImage, compose_labels};
+use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
     Apply, Goal, Monitoring, ProjectChange, ReleaseFailure, Rollback, ServiceAction, ServiceDefinition,
@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::containers::{name_of, scale_of};
 use super::history::{differences, recorded_services};
+use super::inputs::restored_image;
 use super::planning::{PlannedRelease, ReleaseDraft};
 use super::progress::OpenRelease;
 use crate::Health;
@@ -37,7 +38,7 @@ impl<'a> ReleaseDraft<'a> {
         self.order.restores = Some(target.number);
         let (mut replaced, mut monitoring) = (Vec::new(), Monitoring::default());
         for service in &services {
-            let action = self.restore(service)?;
+            let action = self.restore(service, target.number)?;
             if action == ServiceAction::Recreate {
                 if self.keep_survivors(service) < scale_of(service).max(1) as usize {
                     replaced.push(service.id().to_owned());
@@ -77,7 +78,7 @@ impl<'a> ReleaseDraft<'a> {
     }
 
     /// Applies the recorded definition of one service. It runs afterwards, even if it was stopped then.
-    fn restore(&mut self, service: &AppSpec) -> Result<ServiceAction, MarathonError> {
+    fn restore(&mut self, service: &AppSpec, release: u64) -> Result<ServiceAction, MarathonError> {
         let app = App { instances: scale_of(service), ..service.definition.clone() };
         let app = self.apps.assign_service_ports(app).map_err(MarathonError::Invalid)?;
         let recorded = service.kept.as_deref().cloned().unwrap_or_default();
@@ -85,11 +86,7 @@ impl<'a> ReleaseDraft<'a> {
         // An earlier migration may refuse the schema that a later one has left. That must not keep the services down.
         let awaited = service.depends_on.iter().filter(|one| one.condition == DependencyCondition::Completed);
         identity.extras.optional_dependencies.extend(awaited.map(|one| one.app_id.clone()));
-        let present = self.apps.get(service.id()).and_then(|present| image_id(present));
-        let image = image_id(service).map(|id| RestoredImage {
-            id: id.to_owned(),
-            replaced_id: present.filter(|present| *present != id).map(str::to_owned),
-        });
+        let image = restored_image(self.state, self.project, release, service);
         let definition =
             ServiceDefinition { identity, stays_completed: true, ..ServiceDefinition::default() };
         let apply = Apply { goal: Goal::Settled, ..Apply::default() };
@@ -139,11 +136,6 @@ impl<'a> ReleaseDraft<'a> {
                 .push(format!("{name} mounts {paths} from its machine, which a rollback does not change"));
         }
     }
-}
-
-/// The id that the image of a service had on the machine that deployed it.
-fn image_id(app: &AppSpec) -> Option<&str> {
-    app.kept.as_ref()?.identity.labels.get(compose_labels::IMAGE).map(String::as_str)
 }
 
 /// Proposes the rollback of a failed release, if that asks for one. One command records the verdict and the rollback, so that

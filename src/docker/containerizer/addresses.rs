@@ -1,8 +1,8 @@
 //! Gives the new container of a compose service the IPv4 address of the one that it replaces.
 //!
 //! Many clients resolve a name only once, as nginx does for `proxy_pass`. The engine gives a new container any free
-//! address. So the agent chooses the address itself ([`AddressBook::choose`]), and on one machine the service framework
-//! ends the old container first.
+//! address. So the agent chooses the address itself ([`AddressBook::choose`]), and the service framework
+//! ends the old container first unless the name leads to the proxy.
 //!
 //! In a network whose subnet the engine chose, the address follows from the name of the service, so that all agents agree
 //! and a restart of the agent changes nothing. In a subnet that the user chose, any address may be meant for a service
@@ -30,6 +30,8 @@ pub(super) struct AddressBook {
     services: BTreeMap<Ipv4Addr, ProjectService>,
     /// Addresses of containers that run or are starting.
     held: BTreeSet<Ipv4Addr>,
+    /// A service has several addresses after its containers have overlapped. Its clients know that of the last one.
+    last_released: BTreeMap<ProjectService, Ipv4Addr>,
 }
 
 impl AddressBook {
@@ -43,7 +45,9 @@ impl AddressBook {
         taken: &BTreeSet<Ipv4Addr>,
     ) -> Option<Ipv4Addr> {
         let earlier = self.services.iter().filter(|(_, own)| *own == service).map(|(address, _)| *address);
-        let earlier = earlier.filter(|address| subnet.contains(*address));
+        let last =
+            self.last_released.get(service).filter(|address| self.services.get(address) == Some(service));
+        let earlier = last.copied().into_iter().chain(earlier).filter(|address| subnet.contains(*address));
         let text = format!("{}/{}", service.project, service.service);
         let new = range.into_iter().flat_map(|range| range.addresses_for(&text));
         let new = new.filter(|address| !self.services.contains_key(address));
@@ -52,7 +56,11 @@ impl AddressBook {
 
     /// The same addresses of services, for a network that replaces this one.
     pub(super) fn without_holders(&self) -> Self {
-        Self { services: self.services.clone(), held: BTreeSet::new() }
+        Self {
+            services: self.services.clone(),
+            held: BTreeSet::new(),
+            last_released: self.last_released.clone(),
+        }
     }
 
     /// Records that a container of a service has an address.
@@ -64,6 +72,9 @@ impl AddressBook {
     /// The container with this address has ended. The address stays with its service.
     pub(super) fn release(&mut self, address: Ipv4Addr) {
         self.held.remove(&address);
+        if let Some(service) = self.services.get(&address) {
+            self.last_released.insert(service.clone(), address);
+        }
     }
 }
 
@@ -73,6 +84,20 @@ mod tests {
 
     fn service(name: &str) -> ProjectService {
         ProjectService { project: "shop".to_owned(), service: name.to_owned() }
+    }
+
+    #[test]
+    fn after_an_overlap_a_service_keeps_the_address_of_its_last_container() {
+        let subnet = Subnet::parse("10.0.0.0/28").expect("a subnet");
+        let addresses = [Ipv4Addr::new(10, 0, 0, 4), Ipv4Addr::new(10, 0, 0, 5)];
+        for [first, last] in [addresses, [addresses[1], addresses[0]]] {
+            let mut book = AddressBook::default();
+            book.hold(&service("web"), first);
+            book.hold(&service("web"), last);
+            book.release(first);
+            book.release(last);
+            assert_eq!(book.choose(&service("web"), subnet, None, &BTreeSet::new()), Some(last));
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! What a container needs from the masters: an image that no registry has, and files that it mounts.
 //!
-//! The files are unpacked into the sandbox, so they disappear with it.
+//! The files are unpacked into the sandbox, and removed when the container has ended.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -76,6 +76,24 @@ impl Shared {
             // Sending fails if the agent has ended.
             let _ = self.events.send(ContainerEvent::LaunchProgress { container_id, message });
         }
+    }
+}
+
+/// Removes the unpacked files of a container that has ended. Its sandbox stays for days, and the next task gets its own copy.
+pub(super) async fn remove_mounted_files(spec: &LaunchSpec) {
+    let volumes = spec.container.iter().flat_map(|container| &container.volumes);
+    let mut paths = volumes.filter_map(|volume| volume.host_path.as_deref());
+    let unpacked = spec.sandbox.join(FILES_DIRECTORY);
+    // After a restart of the agent, the volumes name the archives again.
+    if !paths.any(|path| Path::new(path).starts_with(&unpacked) || SnapshotPath::parse(path).is_some()) {
+        return;
+    }
+    let sandbox = spec.sandbox.clone();
+    let removing = tokio::task::spawn_blocking(move || {
+        fs::remove_dir_all(OpenSandbox::open(&sandbox)?.path().join(FILES_DIRECTORY))
+    });
+    if let Err(error) = removing.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        tracing::warn!(%error, task = %spec.task_id, "the mounted files of an ended container stay in its sandbox");
     }
 }
 

@@ -43,6 +43,7 @@ fn spec(docker: DockerInfo) -> LaunchSpec {
         keeps_logs: false,
         volume_claims: Vec::new(),
         grace_seconds: None,
+        forwarding: Default::default(),
         fetch_cache: std::path::PathBuf::new(),
     }
 }

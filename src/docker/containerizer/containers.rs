@@ -20,6 +20,7 @@ use mesita_api::config::{EngineSharing, HostAccess};
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{ContainerDns, ServiceNetwork};
 use mesita_api::projects::{Prune, Pruned};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::time::{Clock, Timestamp};
@@ -30,16 +31,18 @@ use tokio::task::JoinSet;
 
 use super::claims::Claims;
 use super::commands::ContainerCommands;
+use super::former_addresses::VacatedAddresses;
 use super::group_network::{GroupNetworks, JoinedNetworks};
 use super::hooks::{HookState, PreStop};
 use super::image::Pulls;
 use super::kept_runs::KeptRun;
 use super::labels::DataOwner;
+use super::later_services::ServiceContainers;
 use super::logs::{self, Attached, Copier};
 use super::networks::Networks;
 use super::probe::{self, ProbeTarget};
 use super::shared_engine::{ContainerPlace, is_restarting, place_of};
-use super::{secrets, terminal_stream, volumes};
+use super::{archives, secrets, terminal_stream, volumes};
 use crate::engine::{Engine, if_applicable};
 
 /// Containers per core that start at the same time. With more, none starts faster.
@@ -88,6 +91,10 @@ pub(super) struct Shared {
     pub(super) groups: GroupNetworks,
     pub(super) claims: Claims,
     pub(super) hooks: HookState,
+    pub(super) service_containers: ServiceContainers,
+    pub(super) vacated: VacatedAddresses,
+    /// Held while the tags that keep the images of releases change.
+    pub(super) release_tags: tokio::sync::Mutex<()>,
     pub(super) events: Events,
     /// The images and files that the masters keep. `None` if other machines cannot join the cluster.
     pub(super) archives: Option<Arc<dyn ArchiveSource>>,
@@ -157,6 +164,9 @@ impl DockerContainerizer {
             groups: GroupNetworks::default(),
             claims: Claims::default(),
             hooks: HookState::default(),
+            service_containers: ServiceContainers::default(),
+            vacated: VacatedAddresses::default(),
+            release_tags: tokio::sync::Mutex::default(),
             engine: Engine::default(),
             pulls: Pulls::default(),
             events,
@@ -317,6 +327,7 @@ impl Shared {
             at,
             out_of_memory,
         });
+        archives::remove_mounted_files(&spec).await;
     }
 
     /// Where a container's output goes.
@@ -495,11 +506,19 @@ impl Containerizer for DockerContainerizer {
             .map_err(|error| ContainerError::System(error.to_string()))?;
         let obsolete = self.shared.forget_run(&container_id).await.map_err(ContainerError::Engine)?;
         let Some(name) = obsolete else { return Ok(()) };
-        Arc::clone(&self.shared).remove_ended(name).await.map_err(ContainerError::Engine)
+        let removed = Arc::clone(&self.shared).remove_ended(name).await;
+        self.shared.vacated.note_removal();
+        removed.map_err(ContainerError::Engine)
     }
 
     async fn prune(&self, request: Prune) -> Result<Pruned, ContainerError> {
-        self.shared.prune(&request).await.map_err(ContainerError::Engine)
+        let pruned = self.shared.prune(&request).await;
+        self.shared.vacated.note_removal();
+        pruned.map_err(ContainerError::Engine)
+    }
+
+    async fn keep_inputs(&self, inputs: ReleaseInputs) -> Result<MissingInputs, ContainerError> {
+        Ok(Box::pin(self.shared.keep_inputs(&inputs)).await?)
     }
 
     async fn remove_volume(&self, name: String) -> Result<(), ContainerError> {

@@ -16,7 +16,7 @@ use mesita_os::beneath;
 
 use super::container_plan::{self, ContainerPlan};
 use super::containers::TaskContext;
-use super::labels;
+use super::{labels, release_images};
 use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_image_for, pull_for};
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
@@ -41,13 +41,22 @@ impl TaskContext<'_> {
     pub(super) async fn ensure_images(self, plan: &ContainerPlan) -> Result<(), LaunchFailure> {
         let docker = container_plan::docker_info(self.spec).map_err(LaunchFailure::Prepare)?;
         let is_forced = docker.force_pull_image.unwrap_or(false);
-        self.ensure_image(&docker.image, plan.platform.as_deref(), is_forced).await?;
+        if !self.has_restored_image().await? {
+            self.ensure_image(&docker.image, plan.platform.as_deref(), is_forced).await?;
+        }
         for mount in plan.host.mounts.iter().flatten() {
             if let (Some(MountType::IMAGE), Some(name)) = (mount.typ, &mount.source) {
                 self.ensure_image(name, None, false).await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether the task belongs to a rollback whose image the engine has, under whatever name.
+    async fn has_restored_image(self) -> Result<bool, LaunchFailure> {
+        let restored = self.spec.kept().and_then(|kept| kept.restored_image.as_ref());
+        let (Some(service), Some(restored)) = (&self.spec.service, restored) else { return Ok(false) };
+        Ok(release_images::find_restored(self.client, &service.own.project, restored).await?.is_some())
     }
 
     /// Gets an image for a platform if the engine does not have it, or if the pull is forced: from the masters if they

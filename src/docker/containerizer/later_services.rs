@@ -1,27 +1,30 @@
-//! Lets running containers find services that appear after their start, and those on machines that join the cluster
-//! later.
+//! Lets running containers find services that appear after their start, those on machines that join the cluster later, and
+//! those whose names lead to the proxy from now on.
 //!
 //! The engine writes `/etc/hosts` only at the start of a container. So the agent adds lines to that file, which the engine
 //! keeps in a directory of its own ([`Shared::find_later_services`]). Each line ends with a comment that names the service,
-//! from which the agent knows the addresses again after its restart ([`added_services`]).
+//! from which the agent knows the addresses again after its restart ([`added_services`]). A program that has resolved the name
+//! before keeps the address of a container; `former_addresses` takes care of that.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::discovery::{EngineNetwork, ProjectService};
 use mesita_api::interfaces::{ServiceGuard, ServiceNetwork};
-use mesita_api::service_names::{NamesOfServices, names_of_others};
+use mesita_api::service_names::{NamesOfServices, NetworkNames, names_of_others};
 use mesita_api::task_labels::{ServiceNames, TaskService};
 use mesita_os::users;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::AbortHandle;
 
 use super::containers::Shared;
+use super::former_addresses::{self, FormerAddresses};
 use super::labels;
 use super::services::engine_network;
 
@@ -47,8 +50,38 @@ struct ServiceContainer {
     service: TaskService,
     /// Its `/etc/hosts` on this machine.
     hosts: PathBuf,
+    /// Its networks, by their names in the engine.
+    joined: Vec<String>,
     /// Keeps the addresses that were added.
     guards: Vec<ServiceGuard>,
+    former: FormerAddresses,
+}
+
+/// The running containers whose hosts the agent can change.
+#[derive(Default)]
+pub(super) struct ServiceContainers(Mutex<Vec<(ProjectService, Weak<AsyncMutex<ServiceContainer>>)>>);
+
+/// Which of the services that a container lacks get an address.
+#[derive(Clone, Copy)]
+enum Addresses {
+    /// Those that the proxy considers necessary.
+    Needed,
+    All,
+}
+
+impl ServiceContainers {
+    fn add(&self, service: ProjectService, container: &Arc<AsyncMutex<ServiceContainer>>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|(_, container)| container.strong_count() > 0);
+        all.push((service, Arc::downgrade(container)));
+    }
+
+    /// The containers of the other services in the project of one.
+    fn beside(&self, own: &ProjectService) -> Vec<Arc<AsyncMutex<ServiceContainer>>> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = all.iter().filter(|(service, _)| service.project == own.project && service != own);
+        others.filter_map(|(_, container)| container.upgrade()).collect()
+    }
 }
 
 impl Shared {
@@ -67,22 +100,69 @@ impl Shared {
         let hosts = hosts_file(found)?;
         let settings = found.network_settings.as_ref()?;
         let joined: Vec<String> = settings.networks.iter().flat_map(HashMap::keys).cloned().collect();
+        let mut former = FormerAddresses::default();
+        former.add(&self.vacated, &hosts_text(found));
+        let mut names = node.names_of_services();
+        let own = service.own.clone();
+        let container = ServiceContainer { node, service, hosts, joined, guards: Vec::new(), former };
+        let container = Arc::new(AsyncMutex::new(container));
+        self.service_containers.add(own.clone(), &container);
         let shared = Arc::clone(self);
+        let mut removals = self.vacated.removals();
         let following = tokio::spawn(async move {
-            let mut names = node.names_of_services();
-            let mut container = ServiceContainer { node, service, hosts, guards: Vec::new() };
             loop {
-                let known = Arc::clone(&names.borrow_and_update());
-                if let Err(problem) = Box::pin(container.add(&shared, &joined, &known)).await {
-                    tracing::warn!(%problem, service = %container.service.own.service, "a container does not find services that started after it");
+                let wanted = names_for(&own, &names.borrow_and_update());
+                removals.borrow_and_update();
+                let mut locked = container.lock().await;
+                if let Err(problem) = Box::pin(locked.add(&shared, wanted, Addresses::Needed)).await {
+                    tracing::warn!(%problem, service = %own.service, "a container does not find services that started after it");
                 }
-                if names.changed().await.is_err() {
-                    return;
+                if let Err(problem) = Box::pin(locked.keep_former_addresses(&shared)).await {
+                    tracing::warn!(%problem, service = %own.service, "a container may know an address that leads nowhere");
+                }
+                drop(locked);
+                tokio::select! {
+                    changed = names.changed() => if changed.is_err() { return },
+                    // The sender lives as long as `shared`.
+                    _ = removals.changed() => {}
                 }
             }
         });
         Some(Box::new(Following(following.abort_handle())))
     }
+
+    /// Lets the running containers of a project reach a service through the proxy, before one more container of it starts.
+    ///
+    /// # Errors
+    /// The engine does not answer, or the hosts of a container cannot be changed.
+    pub(super) async fn forward_names(
+        &self,
+        own: &ProjectService,
+        names: &NetworkNames,
+    ) -> Result<(), String> {
+        let of_service =
+            |names: &BTreeSet<String>| names.iter().map(|name| (name.clone(), own.service.clone())).collect();
+        let all: ServiceNames =
+            names.iter().map(|(network, names)| (network.clone(), of_service(names))).collect();
+        for container in self.service_containers.beside(own) {
+            let mut container = container.lock().await;
+            let wanted = unique_names(&all, &container.service.names, &own.service);
+            // The file is gone with its container.
+            match container.add(self, wanted, Addresses::All).await {
+                Err(problem) if container.hosts.exists() => return Err(problem),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The names of a service that a container should get. One that has known the service from its start has got the names that
+/// no other service shares.
+fn unique_names(all: &ServiceNames, at_start: &ServiceNames, service: &str) -> ServiceNames {
+    let mut known = at_start.clone();
+    known.values_mut().for_each(|names| names.retain(|_, owner| owner == service));
+    if known.values().all(BTreeMap::is_empty) { all.clone() } else { known }
 }
 
 impl ServiceContainer {
@@ -90,10 +170,9 @@ impl ServiceContainer {
     async fn add(
         &mut self,
         shared: &Shared,
-        joined: &[String],
-        known: &NamesOfServices,
+        names: ServiceNames,
+        addresses: Addresses,
     ) -> Result<(), String> {
-        let names = names_for(&self.service.own, known);
         if names.is_empty() {
             return Ok(());
         }
@@ -106,27 +185,56 @@ impl ServiceContainer {
             return Ok(());
         }
         // Other containers may have got more addresses since the last change.
-        let mut networks = networks(shared.engine.client().await?, joined).await;
+        let client = shared.engine.client().await?;
+        let mut networks = networks(client, &self.joined).await;
         // A program may have left out the end of the last line.
         let mut lines = if text.ends_with('\n') { String::new() } else { "\n".to_owned() };
         for (network, names) in missing {
             let Some(network) = networks.remove(&network) else { continue };
-            let services = names.values().map(|service| (self.service.sibling(service), None));
-            let Some(found) = self.node.join(network, services.collect()).await else { continue };
+            let subnet = network.subnet;
+            let services = names.values().map(|service| (self.service.sibling(service), None)).collect();
+            let found = match addresses {
+                Addresses::Needed => self.node.join(network, services).await,
+                Addresses::All => self.node.forward(network, services).await,
+            };
+            let Some(found) = found else { continue };
             for (name, service) in names {
                 if let Some(address) = found.addresses.get(&self.service.sibling(&service)) {
                     lines.push_str(&line(*address, &name, &service));
                 }
+            }
+            for service in found.addresses.keys() {
+                lines.push_str(&former_addresses::lines_for(client, service, subnet).await?);
             }
             // The network may have no room for more services. Then the next change tries again.
             if !found.addresses.is_empty() {
                 self.guards.push(found.guard);
             }
         }
+        self.former.add(&shared.vacated, &lines);
         let hosts = self.hosts.clone();
         let writing = tokio::task::spawn_blocking(move || append(&hosts, &lines));
         let written = writing.await.map_err(|error| error.to_string())?;
         written.map_err(|error| format!("cannot change {}: {error}", self.hosts.display()))
+    }
+
+    /// Has the proxy take over the addresses that the container may know, and whose containers are gone.
+    async fn keep_former_addresses(&mut self, shared: &Shared) -> Result<(), String> {
+        if !self.former.is_waiting() {
+            return Ok(());
+        }
+        let client = shared.engine.client().await?;
+        for (service, address) in self.former.vacated(client).await? {
+            let mut networks = networks(client, &self.joined).await.into_values();
+            let Some(network) = networks.find(|network| network.subnet.contains(address)) else { continue };
+            let wanted = BTreeMap::from([(self.service.sibling(&service), Some(address))]);
+            let found = self.node.forward(network, wanted).await.filter(|found| !found.addresses.is_empty());
+            let found =
+                found.ok_or_else(|| format!("the proxy cannot take the address {address} of {service}"))?;
+            self.guards.push(found.guard);
+            self.former.note_taken(address);
+        }
+        Ok(())
     }
 }
 
@@ -194,18 +302,17 @@ pub(super) fn added_services(
     service: &TaskService,
     found: &ContainerInspectResponse,
 ) -> Vec<(ProjectService, Ipv4Addr)> {
-    let Some(path) = hosts_file(found) else { return Vec::new() };
-    match read_hosts(&path) {
-        Ok(text) => text
-            .lines()
-            .filter_map(added_service)
-            .map(|(name, address)| (service.sibling(name), address))
-            .collect(),
-        Err(error) => {
-            tracing::debug!(%error, path = %path.display(), "cannot read the hosts of a container");
-            Vec::new()
-        }
-    }
+    let text = hosts_text(found);
+    text.lines().filter_map(added_service).map(|(name, address)| (service.sibling(name), address)).collect()
+}
+
+/// The hosts of a container. Empty if the agent cannot read them: then it has added nothing to them, either.
+fn hosts_text(found: &ContainerInspectResponse) -> String {
+    let Some(path) = hosts_file(found) else { return String::new() };
+    read_hosts(&path).unwrap_or_else(|error| {
+        tracing::debug!(%error, path = %path.display(), "cannot read the hosts of a container");
+        String::new()
+    })
 }
 
 /// Reads what [`line`] has written.

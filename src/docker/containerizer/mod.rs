@@ -16,10 +16,11 @@
 //!
 //! The containers of a task group share a network (`group_network`). Those of a compose project find its services on
 //! other machines (`services`, `later_services`), and can use the network of another service (`service_network`). Other
-//! containers ask the DNS server of the node (`name_servers`). A service keeps its address (`addresses`).
+//! containers ask the DNS server of the node (`name_servers`). A service keeps its address (`addresses`,
+//! `former_addresses`).
 //!
 //! An image that no registry has, and files of the machine from which an app was deployed, come from the masters
-//! (`archives`).
+//! (`archives`). The engine keeps the other images of earlier releases (`release_images`).
 
 mod addresses;
 mod archives;
@@ -31,6 +32,7 @@ mod containers;
 mod ends;
 mod engine_absence;
 mod engine_networks;
+mod former_addresses;
 mod group_network;
 mod holder_image;
 mod hooks;
@@ -60,6 +62,7 @@ mod project_networks;
 mod prune;
 mod reap;
 mod recovery;
+mod release_images;
 mod replacement;
 mod secrets;
 mod service_network;

@@ -109,7 +109,7 @@ pub(super) struct NetworkUse {
 }
 
 impl NetworkUse {
-    /// Chooses the address of a new instance of a compose service. `None` leaves the choice to the engine.
+    /// Chooses the address of a new instance of a compose service, but none of `reserved`. `None` leaves the choice to the engine.
     ///
     /// # Errors
     /// The engine does not describe the network.
@@ -118,6 +118,7 @@ impl NetworkUse {
         client: &bollard::Docker,
         spec: &LaunchSpec,
         name: &str,
+        reserved: &BTreeSet<Ipv4Addr>,
     ) -> Result<Option<Ipv4Addr>, String> {
         let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else {
             return Ok(None);
@@ -131,7 +132,8 @@ impl NetworkUse {
         let range = is_free.then(|| network_ranges::of_instances(network.subnet));
         let mut networks = self.usage.networks();
         let Some(entry) = networks.get_mut(&self.key) else { return Ok(None) };
-        self.address = entry.addresses.choose(&holder_of(service), network.subnet, range, &network.taken);
+        self.address =
+            entry.addresses.choose(&holder_of(service), network.subnet, range, &(&network.taken | reserved));
         self.address.inspect(|address| entry.addresses.hold(&holder_of(service), *address));
         Ok(self.address)
     }

@@ -47,6 +47,13 @@ impl Shared {
         let mut pruned = Box::pin(prune(client, request, &containers, &self.config.owner)).await?;
         pruned.problems.extend(still_running.into_iter().chain(unnamed));
         pruned.problems.extend(self.hooks.take_failures(request));
+        // The releases end with their project.
+        if request.networks
+            && request.kept.is_empty()
+            && let Err(problem) = self.keep_only_images(&request.project, &BTreeSet::new()).await
+        {
+            pruned.problems.push(format!("the images of earlier releases stay: {problem}"));
+        }
         Ok(pruned)
     }
 

@@ -125,6 +125,11 @@ impl Shared {
                 found.host_config.as_ref().and_then(|host| self.keep_claims(&spec, binds::data_of(host))),
             );
             let networks = JoinedNetworks { uses, group, services };
+            // An earlier version has not kept the image.
+            let image_name = found.config.as_ref().and_then(|config| config.image.as_ref());
+            if let (Some(name), Some(id)) = (image_name, &found.image) {
+                Box::pin(self.keep_image_of(client, &spec, name, id)).await;
+            }
             let started = Arc::clone(&self).track(spec, account, &found, attached, networks);
             return Ok(SurvivorState::Running(started));
         }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::models::ContainerInspectResponse;
+use bollard::models::{ContainerInspectResponse, ImageInspect};
 use bollard::query_parameters::{RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder};
 use futures_util::future::try_join_all;
 use mesita_agent::core::container::LaunchFailure;
@@ -19,7 +19,7 @@ use super::kept_start::KeptStart;
 use super::ownership::{ContainerOwner, ProjectContainer, Role};
 use super::start::{self, refused};
 use super::start_permit::StartPermit;
-use super::{binds, engine_networks, kept_plan, labels};
+use super::{binds, engine_networks, kept_plan, labels, release_images};
 use crate::engine::{ReadContainers as _, explain, find_image, if_present, is_absent, is_conflict};
 
 /// Attempts to create a container whose name is taken. The engine reserves a name before it knows the container, and frees
@@ -59,23 +59,7 @@ impl KeptStart<'_> {
         permit: &mut StartPermit<'_>,
     ) -> Result<ContainerInspectResponse, LaunchFailure> {
         let (client, name) = (self.task.client, kept_plan::name(self.service, self.kept));
-        let image = find_image(client, plan.body.image.as_deref().unwrap_or_default()).await;
-        let mut image = image.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
-        if let Some(restored) =
-            self.kept.restored_image.as_ref().filter(|one| image.id.as_ref() != Some(&one.id))
-        {
-            match find_image(client, &restored.id).await.map_err(|error| refused(error.to_string()))? {
-                Some(earlier) => (image, plan.body.image) = (earlier, Some(restored.id.clone())),
-                None if image.id.is_some() && image.id == restored.replaced_id => {
-                    return Err(refused(format!(
-                        "the engine no longer has {}, the image of the earlier release; build it again, and deploy",
-                        restored.id
-                    )));
-                }
-                // This engine has pulled its own image under the name.
-                None => {}
-            }
-        }
+        let image = Box::pin(self.choose_image(&mut plan)).await?;
         plan.body
             .labels
             .get_or_insert_default()
@@ -113,6 +97,29 @@ impl KeptStart<'_> {
             return Err(failure);
         }
         Ok(created)
+    }
+
+    /// The image of the new container: that of the earlier release for a rollback, and otherwise the one with the name.
+    async fn choose_image(&self, plan: &mut ContainerPlan) -> Result<ImageInspect, LaunchFailure> {
+        let TaskContext { shared, client, spec } = self.task;
+        let name = plan.body.image.clone().unwrap_or_default();
+        let mut image = find_image(client, &name).await?.unwrap_or_default();
+        if let Some(restored) = &self.kept.restored_image {
+            match release_images::find_restored(client, &self.service.own.project, restored).await? {
+                Some(earlier) if earlier.id == image.id => return Ok(image),
+                Some(earlier) => {
+                    plan.body.image.clone_from(&earlier.id);
+                    image = earlier;
+                }
+                // This engine has pulled its own image under the name, with another id than the client's.
+                None if shared.name_stands_in(restored) => return Ok(image),
+                None => return Err(LaunchFailure::Image(release_images::gone(&name, restored))),
+            }
+        }
+        if let Some(id) = &image.id {
+            shared.keep_image_of(client, spec, &name, id).await;
+        }
+        Ok(image)
     }
 
     fn is_own(&self, other: &ProjectContainer) -> bool {

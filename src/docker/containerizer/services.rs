@@ -3,9 +3,11 @@
 //! The engine knows only the containers of this machine. So the node gives each other service an address in the
 //! networks of the container, and the container gets the names with these addresses in its `/etc/hosts`
 //! ([`TaskContext::find_services`]). `later_services` adds those that appear after its start.
+//!
+//! On the only node, this applies just to the services whose instances stand in for each other (`api::forwarding`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bollard::Docker;
@@ -15,7 +17,7 @@ use mesita_api::discovery::{EngineNetwork, ProjectService};
 use mesita_api::interfaces::{ServiceGuard, ServiceNetwork};
 use mesita_api::replicas::Role;
 use mesita_base::address::Subnet;
-use mesita_os::users;
+use mesita_os::{port_holder, users};
 use nix::net::if_::if_nametoindex;
 
 use super::container_plan::ContainerPlan;
@@ -24,6 +26,23 @@ use super::engine_networks::BRIDGE_NAME;
 use super::later_services::added_services;
 use super::probe::ProbeTarget;
 use crate::engine::explain;
+
+/// The names of a container that lead to the proxy because their services ask for that.
+#[derive(Default)]
+pub(super) struct ForwardedHosts {
+    hosts: Vec<(String, Ipv4Addr)>,
+    guards: Vec<ServiceGuard>,
+}
+
+impl ForwardedHosts {
+    /// Adds the names to the hosts of a container. Returns what keeps their addresses.
+    pub(super) fn add_to(self, host: &mut HostConfig) -> Vec<ServiceGuard> {
+        for (name, address) in &self.hosts {
+            add_host(host, name, *address);
+        }
+        self.guards
+    }
+}
 
 impl TaskContext<'_> {
     /// Adds the other services of its project to the hosts that a new container knows. `defined` has the names of its
@@ -55,7 +74,36 @@ impl TaskContext<'_> {
         guards
     }
 
-    /// Keeps the addresses that a running container knows, after a restart of the agent.
+    /// Gets addresses for the services whose names lead to the proxy although they run on this machine.
+    pub(super) async fn find_forwarded_services(
+        self,
+        defined: &[String],
+        plan: &ContainerPlan,
+    ) -> ForwardedHosts {
+        let Self { shared, client, spec } = self;
+        let mut forwarded = ForwardedHosts::default();
+        let (Some(node), Some(service)) = (&shared.config.services, &spec.service) else { return forwarded };
+        for (defined, endpoint) in defined.iter().zip(&plan.endpoints) {
+            let mut names = service.names.get(defined).cloned().unwrap_or_default();
+            names.retain(|_, other| spec.forwarding.other_services.contains(other));
+            if names.is_empty() {
+                continue;
+            }
+            // Both steps log why they fail. The engine's own names then still lead to the containers.
+            let Some((_, network)) = engine_network(client, &endpoint.name).await else { continue };
+            let others = names.values().map(|name| (service.sibling(name), None));
+            let Some(found) = node.forward(network, others.collect()).await else { continue };
+            for (name, other) in names {
+                if let Some(address) = found.addresses.get(&service.sibling(&other)) {
+                    forwarded.hosts.push((name, *address));
+                }
+            }
+            forwarded.guards.push(found.guard);
+        }
+        forwarded
+    }
+
+    /// Keeps the addresses that a container from an earlier launch knows.
     pub(super) async fn find_services_again(self, found: &ContainerInspectResponse) -> Vec<ServiceGuard> {
         let Self { shared, client, spec } = self;
         let (Some(node), Some(service)) = (shared.service_network(spec), &spec.service) else {
@@ -93,9 +141,43 @@ impl TaskContext<'_> {
         let network = engine_network(client, &endpoint.name).await;
         let is_reachable =
             network.is_some_and(|(_, network)| if_nametoindex(network.bridge.as_str()).is_ok());
-        if is_reachable && node.owns_published_ports().await {
-            unbind(&mut plan.host, &ports);
+        if !is_reachable {
+            return;
         }
+        if node.owns_published_ports().await {
+            unbind(&mut plan.host, &ports);
+        } else if spec.forwarding.published_ports {
+            // The proxy would only log that a port is taken. The engine fails the launch, which then names the holder.
+            let taken = self.taken_ports(node.as_ref(), &ports).await;
+            unbind(&mut plan.host, &(&ports - &taken));
+        }
+    }
+
+    /// Those of a task's ports on which neither the proxy nor another instance of its service listens, but something else.
+    async fn taken_ports(self, node: &dyn ServiceNetwork, ports: &BTreeSet<u16>) -> BTreeSet<u16> {
+        let Self { shared, spec, .. } = self;
+        let mut ports = ports.clone();
+        for other in shared.state().running.values().map(|running| &running.spec) {
+            let services = other.service.as_ref().zip(spec.service.as_ref());
+            if services.is_some_and(|(other, own)| other.is_instance_of(&own.own)) {
+                ports.retain(|port| !other.published_ports.contains(port));
+            }
+        }
+        if ports.is_empty() {
+            return ports;
+        }
+        // The proxy may still listen for an instance that has just ended.
+        let _reserved = node.reserve_ports(ports.iter().map(|port| (*port, *port)).collect()).await;
+        let address =
+            |port: u16| spec.host_addresses.get(&port.into()).unwrap_or(&shared.config.publish_projects);
+        let addresses: Vec<SocketAddr> =
+            ports.iter().map(|port| SocketAddr::new(*address(*port), *port)).collect();
+        let finding = tokio::task::spawn_blocking(move || {
+            let taken = addresses.into_iter().filter(|address| port_holder::find(*address, false).is_some());
+            taken.map(|address| address.port()).collect()
+        });
+        // If the search has failed, the engine finds out.
+        finding.await.unwrap_or(ports)
     }
 }
 

@@ -24,6 +24,7 @@ use super::containers::{Shared, TaskContext};
 use super::group_network::JoinedNetworks;
 use super::kept_start::KeptStart;
 use super::network_usage::NetworkUse;
+use super::services::ForwardedHosts;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
 use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
@@ -42,6 +43,7 @@ struct Prepared {
     networks: JoinedNetworks,
     /// The addresses in the plan that the agent has chosen.
     chosen: Vec<Ipv4Addr>,
+    forwarded: ForwardedHosts,
 }
 
 impl Shared {
@@ -70,8 +72,10 @@ impl Shared {
         }
         let task = TaskContext { shared: &self, client, spec: &spec };
         let defined: Vec<String> = plan.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
+        task.forward_own_names(&plan).await.map_err(LaunchFailure::Prepare)?;
         let (uses, chosen) = task.join_networks(&mut plan).await.map_err(LaunchFailure::Prepare)?;
         let mut services = Box::pin(task.find_services(&defined, &mut plan)).await;
+        let forwarded = Box::pin(task.find_forwarded_services(&defined, &plan)).await;
         super::services::check_role_names(&spec, &plan.host).map_err(LaunchFailure::Prepare)?;
         Box::pin(task.leave_ports_to_node(&mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
@@ -89,7 +93,7 @@ impl Shared {
         let shared = Arc::clone(&self);
         let starting = tokio::spawn(async move {
             let container_id = spec.container_id.clone();
-            let prepared = Prepared { spec, account, plan, networks, chosen };
+            let prepared = Prepared { spec, account, plan, networks, chosen, forwarded };
             let outcome = Box::pin(Arc::clone(&shared).start(prepared, cancelled.clone())).await;
             // Use one lock for both steps, so that a later `cancel_launch` finds the container in `running`.
             let is_unwanted = {
@@ -110,7 +114,7 @@ impl Shared {
         prepared: Prepared,
         cancelled: watch::Receiver<bool>,
     ) -> Result<Started, LaunchFailure> {
-        let Prepared { spec, account, mut plan, mut networks, chosen } = prepared;
+        let Prepared { spec, account, mut plan, mut networks, chosen, forwarded } = prepared;
         let mut permit = StartPermit::acquire(&self.starts, cancelled).await?;
         let client = self.engine.client().await?;
         let (mut binds, mut mounts) = policy::check(&spec, std::mem::take(&mut plan.guarded), &self.config)
@@ -125,6 +129,8 @@ impl Shared {
         networks.services.extend(guard);
         let digest = kept_plan::complete(&spec, &mut plan, &chosen);
         // These are no part of the digest, so that they replace no container of an earlier version.
+        networks.services.extend(forwarded.add_to(&mut plan.host));
+        let planned_hosts = plan.host.extra_hosts.clone();
         plan.body.stop_timeout = plan.body.stop_timeout.or(spec.grace_seconds);
         plan.host.restart_policy =
             self.restart_policy(&spec, !links.is_empty()).await.or(plan.host.restart_policy);
@@ -144,18 +150,17 @@ impl Shared {
             };
             let Ok((found, _)) = &started else { return Ok(started) };
             mounts.check(found).map_err(LaunchFailure::Start)?;
-            let (name, engine_id) =
-                (self.engine_name(&spec.container_id), found.id.clone().unwrap_or_default());
-            let container = ContainerCommands { client: client.clone(), name, engine_id };
-            if let Some(size) = spec.terminal {
-                // Engines before API 1.42 do not set the size themselves. This fails if the container has ended.
-                let _ = container.resize(size.into()).await;
-            }
-            hooks::run_post_start(&container, &spec, &mut permit).await?;
+            Box::pin(task.finish_start(found, &mut permit)).await?;
             Ok::<Result<StartedContainer, Exit>, LaunchFailure>(started)
         };
-        let outcome = match Box::pin(running).await {
+        let started = Box::pin(running).await;
+        self.vacated.note_removal();
+        let outcome = match started {
             Ok(Ok((found, attached))) => {
+                // A container that starts again has the hosts of its first launch.
+                if found.host_config.as_ref().is_some_and(|host| host.extra_hosts != planned_hosts) {
+                    networks.services.extend(Box::pin(task.find_services_again(&found)).await);
+                }
                 Ok(Arc::clone(&self).track(spec, account, &found, attached, networks))
             }
             Ok(Err(exit)) => Ok(self.finish_unstarted(&spec, exit)),
@@ -171,6 +176,34 @@ impl Shared {
 }
 
 impl TaskContext<'_> {
+    /// Sets the size of the terminal of a container that has started, and runs its hooks.
+    async fn finish_start(
+        self,
+        found: &ContainerInspectResponse,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<(), LaunchFailure> {
+        let Self { shared, client, spec } = self;
+        let name = shared.engine_name(&spec.container_id);
+        let engine_id = found.id.clone().unwrap_or_default();
+        let container = ContainerCommands { client: client.clone(), name, engine_id };
+        if let Some(size) = spec.terminal {
+            // Engines before API 1.42 do not set the size themselves. This fails if the container has ended.
+            let _ = container.resize(size.into()).await;
+        }
+        hooks::run_post_start(&container, spec, permit).await
+    }
+
+    /// Lets the names of the task's service lead to the proxy, if the task asks for that. The engine would lead clients to its
+    /// container before that is healthy. The networks in the plan must have the names of the definition.
+    async fn forward_own_names(self, plan: &ContainerPlan) -> Result<(), String> {
+        let Some(service) = self.spec.service.as_ref().filter(|_| self.spec.forwarding.own_names) else {
+            return Ok(());
+        };
+        let names =
+            plan.endpoints.iter().map(|one| (one.name.clone(), one.aliases.iter().cloned().collect()));
+        Box::pin(self.shared.forward_names(&service.own, &names.collect())).await
+    }
+
     /// Creates the networks that the task defines, and replaces the names in the plan by those in the engine. Also
     /// returns the addresses that it has chosen for the container.
     async fn join_networks(
@@ -183,7 +216,8 @@ impl TaskContext<'_> {
             let Some(settings) = spec.networks.get(&endpoint.name) else { continue };
             let (name, mut network) = shared.networks.join(client, spec, &endpoint.name, settings).await?;
             if endpoint.ipv4.is_none() {
-                endpoint.ipv4 = network.choose_address(client, spec, &name).await?;
+                endpoint.ipv4 =
+                    network.choose_address(client, spec, &name, &shared.vacated.reserved()).await?;
                 chosen.extend(endpoint.ipv4);
             }
             endpoint.name = name;

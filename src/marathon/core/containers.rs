@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_definitions::Instance;
+use mesita_definitions::{AppSpec, Instance};
 
 use super::deploy::TargetVersion;
 use super::state::Services;
@@ -41,8 +41,16 @@ impl Services {
 
     /// Whether new instances need the containers of the old ones, because only their tasks are replaced.
     pub(super) fn restarts_containers(&self, target: &TargetVersion) -> bool {
-        let Some(kept) = target.app.kept.as_ref().filter(|_| self.has_one_node) else { return false };
         let mut old = self.old_instances(target.app.id(), target.replace_before_ns);
-        old.any(|(_, status)| status.app.iter().flat_map(|app| &app.kept).any(|old| old.hash == kept.hash))
+        old.any(|(_, status)| {
+            status.app.as_ref().is_some_and(|old| self.starts_same_container(old, &target.app))
+        })
+    }
+
+    /// Whether an instance of `new` waits for the container of an instance of `old`. Behind the proxy, it gets a new one.
+    pub(super) fn starts_same_container(&self, old: &AppSpec, new: &AppSpec) -> bool {
+        let has_same_hash =
+            old.kept.as_ref().zip(new.kept.as_ref()).is_some_and(|(old, new)| old.hash == new.hash);
+        self.has_one_node && has_same_hash && !self.forwards_names(new)
     }
 }

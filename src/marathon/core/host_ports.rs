@@ -1,6 +1,7 @@
 //! Fixed host ports. An agent offers a block of ports, and a port in it belongs to the instance that gets it with its
 //! offer. People also publish ports such as 8080 or 5432, which no agent offers: the framework asks for no resource
-//! then, and makes sure itself that no two instances use such a port on one machine.
+//! then, and makes sure itself that no two instances use such a port on one machine, unless they share it through
+//! the proxy (`forwarding`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,6 +71,8 @@ impl OfferedPorts {
 #[derive(Debug, Default)]
 pub(super) struct PortUsers {
     by_host: BTreeMap<String, BTreeMap<u32, Vec<PortUser>>>,
+    /// The apps whose new instances need no port for themselves, because the proxy listens there.
+    sharing: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -92,10 +95,23 @@ impl PortUsers {
         }
     }
 
-    /// The app that uses a port on a host. Ignores the instances in `ending`.
-    pub(super) fn find(&self, host: &str, wanted: &UsedPort, ending: &BTreeSet<String>) -> Option<&str> {
+    /// An app that uses a port on a host.
+    pub(super) fn user_of(&self, host: &str, wanted: &UsedPort) -> Option<&str> {
+        let mut users = self.by_host.get(host)?.get(&wanted.number)?.iter();
+        users.find(|user| user.port.collides(wanted)).map(|user| user.app_id.as_str())
+    }
+
+    /// The app that keeps a new instance of `app_id` from a port on a host. Ignores the instances in `ending`.
+    pub(super) fn find(
+        &self,
+        app_id: &str,
+        host: &str,
+        wanted: &UsedPort,
+        ending: &BTreeSet<String>,
+    ) -> Option<&str> {
         let users = self.by_host.get(host).and_then(|by_number| by_number.get(&wanted.number));
-        let mut users = users.into_iter().flatten();
+        let is_shared = |user: &PortUser| user.app_id == app_id && self.sharing.contains(app_id);
+        let mut users = users.into_iter().flatten().filter(|user| !is_shared(user));
         let user = users.find(|user| user.port.collides(wanted) && !ending.contains(&user.instance_id));
         user.map(|user| user.app_id.as_str())
     }
@@ -140,6 +156,9 @@ impl Services {
         if fixed.is_empty() {
             return users;
         }
+        let shares =
+            |id: &&String| self.target_version(id).is_some_and(|target| self.shares_ports(&target.app));
+        users.sharing = ids.iter().filter(shares).cloned().collect();
         let recorded: BTreeSet<&str> = fixed.iter().flat_map(|port| self.port_index.users(*port)).collect();
         let recorded = recorded.into_iter().filter_map(|id| self.state.instances().get(id));
         let statuses = recorded.filter_map(|instance| self.status_of(instance));

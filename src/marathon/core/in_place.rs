@@ -6,7 +6,8 @@
 //!
 //! - old and new use the same host path and one of them writes there ([`shared_data`]),
 //! - they have the same fixed address ([`shared_address`]),
-//! - other services of a compose project may have resolved the name of the old one, so that the new one needs its address,
+//! - other services of a compose project may have resolved the name of the old one, so that the new one needs its address
+//!   (`forwarding`),
 //! - they use an external volume that only one machine can attach at a time, or
 //! - no offer has room beside the old instance, but one would have room without it: the old instance holds the host
 //!   port or the resources that the new one needs.
@@ -202,7 +203,7 @@ impl Services {
         self.old_instances(id, target.replace_before_ns).any(|(instance, status)| {
             // The new instance may start on another machine than the old one if only its volume must be free.
             let is_sure = |old: &Arc<AppSpec>| {
-                let is_needed = || self.is_known_by_address(&target.app);
+                let is_needed = || self.direct_address(&target.app).is_some();
                 (shared_by_both(old, &target.app).is_some() || is_needed())
                     && (target.app.has_exclusive_volume() || target.app.fits_in_place_of(old))
             };
@@ -245,7 +246,7 @@ impl Services {
             let Some(old) = &status.app else { continue };
             found.note_data(instance, old, &target.app);
             // Otherwise `replaces_in_place` replaces the instances one after another.
-            if !target.app.fits_in_place_of(old) && self.is_known_by_address(&target.app) {
+            if !target.app.fits_in_place_of(old) && self.direct_address(&target.app).is_some() {
                 found.note_use(instance, Some("the address of the service"));
             }
             if !status.killing && status.unreachable.is_none() && !status.is_leaving() {
@@ -330,7 +331,9 @@ impl Services {
         let path = self.old_instances(id, target.replace_before_ns).find_map(|(_, status)| shared(status));
         let why = match path {
             Some(path) => format!("both use {path}"),
-            None if self.is_known_by_address(&target.app) => "other services know their addresses".to_owned(),
+            None if self.direct_address(&target.app).is_some() => {
+                "other services know their addresses".to_owned()
+            }
             None => "no machine has room for both".to_owned(),
         };
         Some(format!("its old instances end before new ones start: {why}"))
@@ -369,7 +372,9 @@ impl Services {
         };
         let data_locations: Vec<&DataLocation> = state.data_locations().filter(holds).collect();
         let is_elsewhere = writes_to_host(app)
-            && !data_locations.iter().any(|data_location| data_location.is_on(host))
+            && !data_locations
+                .iter()
+                .any(|data| self.nodes.address(&data.instance.agent_id, &data.instance.host) == host)
             && data_locations.len() >= usize::try_from(missing).unwrap_or(usize::MAX);
         let data_location = data_locations.first().filter(|_| is_elsewhere)?;
         let details = format!(

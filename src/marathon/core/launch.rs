@@ -363,10 +363,7 @@ impl Services {
         let launches: Vec<InstanceLaunch> = launches
             .map(|(instance, mut launch)| {
                 launch.task_mut().into_iter().for_each(|task| self.fill_templates(&instance, task));
-                self.with_service_names(
-                    &instance.app_id,
-                    launch.with_claims(&self.view().launch_claims(&instance)),
-                )
+                self.with_service_names(&instance, launch.with_claims(&self.view().launch_claims(&instance)))
             })
             .collect();
         let role = role_of(&launch.offer);

@@ -157,8 +157,9 @@ pub(super) fn fits(
             return Err(reason.because(format!("{wanted} wanted, {offered} offered")).into());
         }
     }
-    if let Some(port) =
-        app.fixed_ports().find(|port| ports.users.find(&offer.hostname, port, ports.ending).is_some())
+    if let Some(port) = app
+        .fixed_ports()
+        .find(|port| ports.users.find(app.id(), &offer.hostname, port, ports.ending).is_some())
     {
         return Err(Mismatch::Port(port));
     }
@@ -183,7 +184,7 @@ pub(super) fn explain(mismatch: Mismatch, host: &str, name: &str, users: &PortUs
         Mismatch::Port(port) => port,
         Mismatch::Other(reject) => return reject,
     };
-    let user = users.find(host, &port, &BTreeSet::new()).unwrap_or("another framework");
+    let user = users.user_of(host, &port).unwrap_or("another framework");
     RejectReason::InsufficientPorts.because(format!("port {} on {name} is used by {user}", port.number))
 }
 

@@ -37,6 +37,9 @@ mod events;
 #[cfg(test)]
 mod events_tests;
 mod evictions;
+mod forwarding;
+#[cfg(test)]
+mod forwarding_tests;
 mod health;
 #[cfg(test)]
 mod health_tests;
@@ -47,6 +50,7 @@ mod in_place;
 #[cfg(test)]
 mod in_place_tests;
 mod instance_status;
+mod interruptions;
 mod io;
 mod known_apps;
 mod launch;

@@ -66,6 +66,8 @@ impl Services {
         self.windows.set_schedule(view.maintenance());
         let present = view.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
         self.set_nodes(present.map(|(_, agent)| agent.node));
+        let present = view.agents().filter(|(_, agent)| agent.standing == Standing::Admitted);
+        self.set_hosts(present.map(|(_, agent)| (agent.node, agent.info.hostname.as_str())));
         self.set_agents(
             seen.changed_agents(view).map(|(id, entry)| (id.to_string(), entry.and_then(known_agent))),
         );

@@ -116,7 +116,10 @@ impl Services {
     pub(super) fn lasting_port_users(&self, app: &AppSpec) -> Vec<&InstanceStatus> {
         let users = app.fixed_ports().flat_map(|port| self.port_index.users(port.number));
         let users = users.filter_map(|instance_id| self.state.instances().get(instance_id));
-        let users: BTreeSet<&str> = users.map(|instance| instance.app_id.as_str()).collect();
+        let mut users: BTreeSet<&str> = users.map(|instance| instance.app_id.as_str()).collect();
+        if self.shares_ports(app) {
+            users.remove(app.id());
+        }
         let is_steady =
             |id: &&str| *id == app.id() || self.apps.get(*id).is_some_and(|other| other.delay.is_none());
         users.into_iter().filter(is_steady).flat_map(|id| self.lasting_instances(id)).collect()

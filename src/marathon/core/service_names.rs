@@ -3,12 +3,13 @@
 //! The names are no part of an app's definition: otherwise, a new service would replace the instances of all others. So
 //! a launch tells an instance about the services that the project has then. Its agent adds those that appear later.
 
+use mesita_api::forwarding::{FORWARDING, Forwarding};
 use mesita_api::replicas::names_by_service;
 use mesita_api::service_names::{names_of_others, network_names};
-use mesita_api::task_labels::{NETWORKS, ONE_OFF, PROJECT, SERVICE, SERVICE_NAMES, ServiceNames, networks};
+use mesita_api::task_labels::{PROJECT, SERVICE, SERVICE_NAMES, ServiceNames};
 use mesita_api::v1;
 use mesita_base::id::NodeId;
-use mesita_definitions::{AppSpec, ids};
+use mesita_definitions::{AppSpec, Instance, ids};
 use serde_json::json;
 
 use super::state::Services;
@@ -16,18 +17,24 @@ use super::task_group::InstanceLaunch;
 
 /// If so many agents belong to one node, the others count as its agents, too. The cost of a change must not grow with
 /// the cluster.
-const MAX_COMPARED_AGENTS: usize = 64;
+pub(super) const MAX_COMPARED_AGENTS: usize = 64;
 
 impl Services {
-    /// Adds the names of the other services of its project to a task.
-    pub(super) fn with_service_names(&self, app_id: &str, mut launch: InstanceLaunch) -> InstanceLaunch {
+    /// Adds the names of the other services of its project to a task, and what the proxy forwards for it.
+    pub(super) fn with_service_names(
+        &self,
+        instance: &Instance,
+        mut launch: InstanceLaunch,
+    ) -> InstanceLaunch {
         // Pods do not come from compose projects.
-        let names = self.service_names(app_id);
-        if let Some(task) = launch.task_mut().filter(|_| !names.is_empty()) {
-            let value = Some(json!(names).to_string());
-            let labels = &mut task.labels.get_or_insert_default().labels;
-            labels.retain(|label| label.key != SERVICE_NAMES);
-            labels.push(v1::Label { key: SERVICE_NAMES.to_owned(), value });
+        let Some(task) = launch.task_mut() else { return launch };
+        let names = self.service_names(&instance.app_id);
+        if !names.is_empty() {
+            set_label(task, SERVICE_NAMES, json!(names).to_string());
+        }
+        let forwarding = self.launched_from(instance).map(|app| self.forwarding(&app));
+        if let Some(forwarding) = forwarding.filter(|one| *one != Forwarding::default()) {
+            set_label(task, FORWARDING, json!(forwarding).to_string());
         }
         launch
     }
@@ -39,27 +46,30 @@ impl Services {
         self.has_one_node = nodes.all(|node| Some(node) == first);
     }
 
-    /// Whether other services may know the addresses of the containers of an app. On several nodes they know an address
-    /// of their node instead, which leads to any instance.
-    pub(super) fn is_known_by_address(&self, app: &AppSpec) -> bool {
-        let labels = &app.definition.labels;
-        let is_service = labels.contains_key(PROJECT) && !labels.contains_key(ONE_OFF);
-        self.has_one_node
-            && is_service
-            && (is_named_in_external_network(app) || !self.service_names(app.id()).is_empty())
+    pub(super) fn service_names(&self, app_id: &str) -> ServiceNames {
+        match self.app(app_id).filter(|own| own.definition.labels.contains_key(PROJECT)) {
+            Some(own) => names_of(own, self.neighbours(app_id)),
+            None => ServiceNames::new(),
+        }
     }
 
-    fn service_names(&self, app_id: &str) -> ServiceNames {
-        let Some(own) = self.app(app_id).filter(|own| own.definition.labels.contains_key(PROJECT)) else {
-            return ServiceNames::new();
-        };
+    /// The other apps of an app's project. An app without a project has none.
+    pub(super) fn neighbours<'a>(&'a self, app_id: &'a str) -> impl Iterator<Item = &'a AppSpec> {
+        let project = self.app(app_id).and_then(|own| own.definition.labels.get(PROJECT));
         // All apps of a project are in the same group.
         let group = ids::parent(app_id).unwrap_or_default().trim_end_matches('/');
         let beginning = format!("{group}/");
-        let neighbours = self.apps.range(beginning.clone()..).map(|(id, _)| id);
-        let neighbours = neighbours.take_while(|id| id.starts_with(&beginning)).filter(|id| *id != app_id);
-        names_of(own, neighbours.filter_map(|id| self.app(id)))
+        let ids = self.apps.range(beginning.clone()..).map(|(id, _)| id);
+        let ids = ids.take_while(move |id| project.is_some() && id.starts_with(&beginning));
+        let others = ids.filter(move |id| *id != app_id).filter_map(|id| self.app(id));
+        others.filter(move |other| other.definition.labels.get(PROJECT) == project)
     }
+}
+
+fn set_label(task: &mut v1::TaskInfo, name: &str, value: String) {
+    let labels = &mut task.labels.get_or_insert_default().labels;
+    labels.retain(|label| label.key != name);
+    labels.push(v1::Label { key: name.to_owned(), value: Some(value) });
 }
 
 /// The names that other services of the same project have in the networks of an app.
@@ -75,14 +85,6 @@ fn names_of<'a>(own: &AppSpec, others: impl Iterator<Item = &'a AppSpec>) -> Ser
         others.filter_map(|other| Some(by_service(other, other.definition.labels.get(SERVICE)?))).flatten(),
     );
     names_of_others(&own, all.iter().map(|(service, names)| (service.as_str(), names)))
-}
-
-/// Whether containers outside of its project, such as a common proxy, can find an app by name.
-fn is_named_in_external_network(app: &AppSpec) -> bool {
-    let own = app.definition.labels.get(NETWORKS).and_then(|text| networks(text).ok()).unwrap_or_default();
-    network_names(app.parameters())
-        .iter()
-        .any(|(network, names)| !names.is_empty() && !own.contains_key(network))
 }
 
 #[cfg(test)]

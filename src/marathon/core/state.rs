@@ -88,8 +88,10 @@ pub struct Services {
     pub(super) has_complete_records: bool,
     /// Whether every master understands the records of copies.
     pub(super) has_copy_records: bool,
-    /// Whether all agents belong to one node. Then containers reach each other by their own addresses.
+    /// Whether all agents belong to one node. Then containers may reach each other by their own addresses (`forwarding`).
     pub(super) has_one_node: bool,
+    /// Whether two nodes run on one machine. Their proxies could not agree on which one listens on a port.
+    pub(super) nodes_share_machine: bool,
     /// The cluster stops, so all tasks end.
     pub(super) ends_all: bool,
     next_seq: u64,
@@ -136,6 +138,7 @@ impl Services {
             has_complete_records: false,
             has_copy_records: false,
             has_one_node: false,
+            nodes_share_machine: false,
             ends_all: false,
             next_seq: 0,
             committed_seq: 0,

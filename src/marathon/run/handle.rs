@@ -15,7 +15,7 @@ use mesita_api::interfaces::{
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
 use mesita_api::migration::MigrationRequest;
-use mesita_api::projects::{ProjectChange, ProjectRequest};
+use mesita_api::projects::{ProjectChange, ProjectRequest, Receipt, Rollback};
 use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
@@ -28,7 +28,9 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};
+use super::machine_ports::MachinePorts;
 use super::prober::Prober;
+use super::release_inputs;
 use super::requests::{check_request, hide_others};
 use super::secrets::SecretStore;
 use crate::core::ServiceMetrics;
@@ -47,6 +49,8 @@ pub struct MasterHandles {
     pub operator: Arc<dyn OperatorApi>,
     /// Reaches the data in the volumes of all nodes. `None` in a program without TLS.
     pub workers: Option<Arc<dyn NodeWorkers>>,
+    /// Where this node listens for services. `None` if it runs no real tasks.
+    pub ports: Option<MachinePorts>,
 }
 
 /// Sends requests to the service framework of this node, whether or not the node leads.
@@ -56,6 +60,8 @@ pub struct Handle {
     registry: Registry,
     address: String,
     secrets: SecretStore,
+    operator: Arc<dyn OperatorApi>,
+    ports: Option<MachinePorts>,
     workers: Option<Arc<dyn NodeWorkers>>,
 }
 
@@ -78,6 +84,8 @@ impl Handle {
         // There is one directory.
         let (readiness, readiness_requests) = mpsc::channel(1);
         let secrets = SecretStore { registry: registry.clone(), keys: secret_keys.clone() };
+        let operator = Arc::clone(&master.operator);
+        let ports = master.ports.clone();
         let workers = master.workers.clone();
         let event_loop = ServiceLoop {
             registry: registry.clone(),
@@ -90,7 +98,7 @@ impl Handle {
             secret_keys,
         };
         jobs.spawn("services", run_while_leading(event_loop, registry.clone(), queue, shutdown));
-        Arc::new(Self { requests, readiness, registry, address, secrets, workers })
+        Arc::new(Self { requests, readiness, registry, address, secrets, operator, ports, workers })
     }
 
     /// Hands the leadership over to another master.
@@ -149,6 +157,46 @@ impl Handle {
 }
 
 impl Handle {
+    /// Answers a request about a project. A release first checks that the machines have what it needs.
+    async fn answer_for_project(
+        &self,
+        request: ProjectRequest,
+        origin: Origin,
+        is_confined: bool,
+    ) -> Result<Response, MarathonError> {
+        self.await_release(&request).await;
+        let call = |request: ProjectRequest| {
+            let request = Request::Projects(request);
+            let origin = origin.clone();
+            self.ask(move |answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer }))
+        };
+        let ProjectRequest::Change { name, mut change, is_dry_run, author } = request else {
+            return call(request).await;
+        };
+        let with = |change: &ProjectChange, is_dry_run: bool| ProjectRequest::Change {
+            name: name.clone(),
+            change: Box::new(change.clone()),
+            is_dry_run,
+            author: author.clone(),
+        };
+        if let (ProjectChange::Apply(apply), Some(ports)) = (&*change, &self.ports) {
+            ports.check(apply, self.registry.view().service()).await?;
+        }
+        if matches!(*change, ProjectChange::Rollback(_)) {
+            let receipt: Receipt = serde_json::from_value(call(with(&change, true)).await?.body)
+                .map_err(|error| MarathonError::Unavailable(error.to_string()))?;
+            release_inputs::check_rollback(self.operator.as_ref(), &self.registry.view(), &name, &receipt)
+                .await?;
+            // A release that is recorded meanwhile must not change the target.
+            *change = ProjectChange::Rollback(Rollback { release: receipt.restores });
+        }
+        let response = call(with(&change, is_dry_run)).await?;
+        if !is_dry_run && matches!(*change, ProjectChange::Apply(_) | ProjectChange::Rollback(_)) {
+            release_inputs::free_images(&self.operator, self.registry.view(), name);
+        }
+        Ok(response)
+    }
+
     async fn answer(
         &self,
         request: Request,
@@ -170,10 +218,10 @@ impl Handle {
             }
             request => request,
         };
-        if let Request::Projects(request) = &request {
-            self.await_release(request).await;
-        }
         let is_confined = principal.as_deref() == Some(CONTAINER_CALLER);
+        if let Request::Projects(request) = request {
+            return Box::pin(self.answer_for_project(request, origin, is_confined)).await;
+        }
         let is_plan =
             matches!(request, Request::Operations(OperationRequest::Migrate(MigrationRequest::Plan(_))));
         let response = self

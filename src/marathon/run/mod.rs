@@ -5,10 +5,13 @@ mod changes;
 mod estimates;
 mod event_loop;
 mod handle;
+mod machine_ports;
 mod prober;
+mod release_inputs;
 mod requests;
 mod secrets;
 mod waiting_requests;
 
 pub use handle::{Handle, MasterHandles};
+pub use machine_ports::MachinePorts;
 pub use prober::{NetworkProber, Prober};

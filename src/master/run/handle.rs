@@ -15,6 +15,7 @@ use mesita_api::negotiate::Encoding;
 use mesita_api::page::OfferRefusal;
 use mesita_api::pieces::Pieces;
 use mesita_api::projects::{Prune, Pruned};
+use mesita_api::release_inputs::{InputsCall, MissingInputs, ReleaseInputs};
 use mesita_api::v1::{agent, master, scheduler};
 use mesita_api::{ApiError, validate};
 use mesita_base::clock::SystemClock;
@@ -254,6 +255,14 @@ impl OperatorApi for Handle {
         let answer =
             self.call_agent(agent_id, AgentCall { prune, ..AgentCall::default() }, VOLUME_REMOVAL_TIMEOUT);
         serde_json::from_slice(&answer.await?).map_err(unreadable)
+    }
+
+    async fn keep_inputs(&self, agent_id: AgentId, inputs: ReleaseInputs) -> Result<MissingInputs, ApiError> {
+        let unreadable = |error: serde_json::Error| ApiError::Internal(error.to_string());
+        let text = serde_json::to_string(&InputsCall { release_inputs: Some(inputs) }).map_err(unreadable)?;
+        let call = AgentCall { prune: Some(text), ..AgentCall::default() };
+        let answer = self.call_agent(agent_id, call, VOLUME_REMOVAL_TIMEOUT).await?;
+        serde_json::from_slice(&answer).map_err(unreadable)
     }
 
     async fn explain_offers(&self, framework_id: FrameworkId) -> Result<Vec<OfferRefusal>, ApiError> {

@@ -9,7 +9,7 @@ use mesita_api::archives::ArchiveId;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock as _;
-use mesita_definitions::{Command, ImageChange};
+use mesita_definitions::{Command, ImageChange, ImagesInUse};
 use mesita_registry::core::Change;
 use mesita_registry::run::Registry;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -18,12 +18,12 @@ use super::masters::Masters;
 use super::transfers::Archives;
 
 /// Interval between checks which archives this master needs.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause before this master looks again for archives that no other master had.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between checks for images that no app uses, and for archives that nothing needs.
+/// Interval between checks for images and archives that no app has come to use.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
-/// How long a node keeps an archive that nothing needs. A client may have sent it for an app that it is about to deploy,
+/// How long a node keeps an archive that it has never needed. A client may have sent it for an app that it is about to deploy,
 /// and the next task on an agent's node may use the same.
 const UNNEEDED_RETENTION: Duration = Duration::from_secs(3_600);
 
@@ -31,6 +31,17 @@ const UNNEEDED_RETENTION: Duration = Duration::from_secs(3_600);
 pub(crate) struct ArchiveKeeper {
     archives: Arc<Archives>,
     clock: SystemClock,
+}
+
+/// What the keeper on a master has seen of the registry.
+#[derive(Default)]
+struct Progress {
+    /// The index of the last command that was considered.
+    considered: Option<u64>,
+    needed: BTreeSet<ArchiveId>,
+    images: ImagesInUse,
+    /// When this master looks again for archives that no other master had.
+    next_search: Option<Instant>,
 }
 
 impl ArchiveKeeper {
@@ -43,26 +54,45 @@ impl ArchiveKeeper {
     pub(crate) async fn run(self) -> Result<(), Fatal> {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut next_search, mut next_cleanup) = (Instant::now(), Instant::now() + CLEANUP_INTERVAL);
-        // The index of the last command that was considered.
-        let (mut considered, mut needed) = (None, BTreeSet::new());
+        let mut next_cleanup = Instant::now() + CLEANUP_INTERVAL;
+        let mut progress = Progress::default();
         loop {
             let now = checks.tick().await;
+            let is_cleanup = now >= next_cleanup;
             if let Masters::Here(registry) = &self.archives.masters {
-                let applied = *registry.watch().borrow();
-                if considered != Some(applied) {
-                    needed = registry.view().service().needed_archives();
-                    considered = Some(applied);
-                }
-                if now >= next_search && !self.copy_missing(&needed).await {
-                    next_search = Instant::now() + SEARCH_INTERVAL;
-                }
+                self.follow(registry, &mut progress, is_cleanup).await;
             }
-            if now >= next_cleanup {
+            if is_cleanup {
                 next_cleanup = now + CLEANUP_INTERVAL;
-                self.clean_up(&needed).await;
+                let removed =
+                    self.archives.store.remove_unneeded(progress.needed.clone(), UNNEEDED_RETENTION);
+                if let Err(problem) = removed.await {
+                    tracing::warn!(%problem, "archives that nothing needs any more stay on the disk");
+                }
             }
         }
+    }
+
+    /// Removes what the apps have dropped since the last call, and copies what they have gained.
+    async fn follow(&self, registry: &Registry, progress: &mut Progress, is_cleanup: bool) {
+        let applied = *registry.watch().borrow();
+        if progress.considered != Some(applied) || is_cleanup {
+            progress.considered = Some(applied);
+            if registry.is_leader() {
+                self.forget_images(registry, &mut progress.images).await;
+            }
+            let needed = registry.view().service().needed_archives();
+            if let Err(problem) = self.archives.store.remove_dropped(&progress.needed - &needed).await {
+                tracing::warn!(%problem, "archives of forgotten releases stay on the disk for now");
+            }
+            progress.needed = needed;
+        }
+        if progress.next_search.is_none_or(|at| at <= Instant::now())
+            && !self.copy_missing(&progress.needed).await
+        {
+            progress.next_search = Some(Instant::now() + SEARCH_INTERVAL);
+        }
+        self.archives.store.note_needed(&progress.needed);
     }
 
     /// Copies the archives that this master lacks. Returns false if another master had to be asked in vain.
@@ -77,22 +107,10 @@ impl ArchiveKeeper {
         has_all
     }
 
-    async fn clean_up(&self, needed: &BTreeSet<ArchiveId>) {
-        if let Masters::Here(registry) = &self.archives.masters
-            && registry.is_leader()
-        {
-            self.forget_images(registry).await;
-        }
-        let removed = self.archives.store.remove_unneeded(needed.clone(), UNNEEDED_RETENTION).await;
-        if let Err(problem) = removed {
-            tracing::warn!(%problem, "archives that nothing needs any more stay on the disk");
-        }
-    }
-
     /// Removes the images that neither an app nor a user needs from the registry.
-    async fn forget_images(&self, registry: &Registry) {
+    async fn forget_images(&self, registry: &Registry, seen: &mut ImagesInUse) {
         let now = self.clock.now().wall;
-        let names = registry.view().service().unused_images(now);
+        let names = registry.view().service().unused_images(now, seen);
         if names.is_empty() {
             return;
         }

@@ -1,10 +1,10 @@
 //! The archives of a cluster on the disk of a node: images that no registry has, and files that containers mount
 //! ([`mesita_api::archives`]).
 //!
-//! `docs/walks.md` follows an image on its way ("An image without a registry reaches another machine").
+//! `docs/walks.md` follows an image on its way ("An image without a registry reaches a node").
 //! Each node fetches from masters, so that no other node must have a copy. When no app uses an image any
 //! more, `keeper::forget_images` removes it from the registry, and each node removes the archive from its disk
-//! (`store::remove_unneeded`).
+//! (`store::remove_dropped`). What no app has ever used goes after an hour (`store::remove_unneeded`).
 
 mod keeper;
 mod masters;

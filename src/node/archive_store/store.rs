@@ -69,6 +69,8 @@ struct Directory {
     writing: Mutex<()>,
     /// When this process last used each archive.
     last_uses: Mutex<BTreeMap<ArchiveId, Mono>>,
+    /// The archives that were used after the last [`Store::note_needed`] that named them.
+    used_since_needed: Mutex<BTreeSet<ArchiveId>>,
 }
 
 impl Store {
@@ -83,6 +85,7 @@ impl Store {
             clock: SystemClock::new(),
             writing: Mutex::default(),
             last_uses: Mutex::default(),
+            used_since_needed: Mutex::default(),
         };
         Ok(Self(Arc::new(directory)))
     }
@@ -156,6 +159,27 @@ impl Store {
         self.run(move |directory| directory.remove_unneeded(&needed, retention)).await
     }
 
+    /// Notes that apps need these archives now. [`Store::remove_dropped`] spares those that are used afterwards.
+    pub(crate) fn note_needed(&self, needed: &BTreeSet<ArchiveId>) {
+        self.0.used_since_needed().retain(|archive| !needed.contains(archive));
+    }
+
+    /// Removes archives that apps have ceased to need. One that a client has asked for since stays for its next deployment.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub(crate) async fn remove_dropped(&self, dropped: BTreeSet<ArchiveId>) -> Result<(), StoreError> {
+        self.run(move |directory| {
+            let used = directory.used_since_needed();
+            for archive in dropped.difference(&used) {
+                let path = directory.file(archive);
+                remove(&path).map_err(|source| StoreError::Disk { path, source })?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Runs work that blocks.
     async fn run<T: Send + 'static>(
         &self,
@@ -197,7 +221,12 @@ impl Directory {
         self.last_uses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn used_since_needed(&self) -> MutexGuard<'_, BTreeSet<ArchiveId>> {
+        self.used_since_needed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn note_use(&self, archive: &ArchiveId) {
+        self.used_since_needed().insert(*archive);
         self.last_uses().insert(*archive, self.clock.now().mono);
     }
 
@@ -286,6 +315,7 @@ impl Directory {
             }
         }
         self.last_uses().retain(|archive, _| found.contains(archive));
+        self.used_since_needed().retain(|archive| found.contains(archive));
         Ok(())
     }
 }
@@ -331,6 +361,22 @@ mod tests {
             read.extend_from_slice(&part.expect("readable"));
         }
         Some(read)
+    }
+
+    #[tokio::test]
+    async fn a_dropped_archive_goes_at_once_unless_a_client_has_asked_for_it_since() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let store = Store::open(folder.path()).expect("opened");
+        let archive = id(CONTENT);
+        let all = BTreeSet::from([archive]);
+        store.append(archive, 0, part(0..CONTENT.len())).await.expect("written");
+        store.note_needed(&all);
+        store.received(archive).await.expect("readable");
+        store.remove_dropped(all.clone()).await.expect("spared");
+        assert_eq!(content(&store, archive, 0).await.as_deref(), Some(CONTENT));
+        store.note_needed(&all);
+        store.remove_dropped(all).await.expect("removed");
+        assert_eq!(content(&store, archive, 0).await, None);
     }
 
     #[tokio::test]

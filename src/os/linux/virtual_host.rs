@@ -6,12 +6,14 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use mesita_base::address::Subnet;
+use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, sendto, socket};
 
 use super::netlink::{self, Hop};
 use super::netns::Namespace;
@@ -129,12 +131,15 @@ impl VirtualHost {
         Ok(Self { device: device_of(&namespace)?, namespace })
     }
 
-    /// Gives the host another address. Blocks briefly.
+    /// Gives the host another address, and tells its neighbours. Blocks briefly.
     ///
     /// # Errors
     /// The host has this address already.
     pub fn add_address(&self, address: Ipv4Addr) -> io::Result<()> {
-        self.namespace.run(move || netlink::add_address(DEVICE, address, 32))
+        self.namespace.run(move || {
+            netlink::add_address(DEVICE, address, 32)?;
+            announce(address)
+        })
     }
 
     /// Takes an address from the host. Blocks briefly.
@@ -164,6 +169,22 @@ impl VirtualHost {
     pub fn bind_udp(&self, address: SocketAddrV4) -> io::Result<UdpSocket> {
         self.namespace.run(move || UdpSocket::bind(address))
     }
+}
+
+/// Sends a gratuitous ARP request (RFC 5227) from the host of this thread. A container may have had the address, and its
+/// neighbours would send to its hardware address for another half minute.
+fn announce(address: Ipv4Addr) -> io::Result<()> {
+    let mut devices = getifaddrs()?.filter(|device| device.interface_name == DEVICE);
+    let link = devices.find_map(|device| device.address?.as_link_addr().copied());
+    let link = link.ok_or_else(|| io::Error::other("the host has no network device"))?;
+    let own = link.addr().ok_or_else(|| io::Error::other("the host has no hardware address"))?;
+    let ethernet = [&[0xff; 6][..], &own, &[0x08, 0x06]].concat();
+    // Ethernet, IPv4, the lengths of their addresses, and a request.
+    let kind = [0, 1, 0x08, 0, 6, 4, 0, 1];
+    let frame = [&ethernet[..], &kind, &own, &address.octets(), &[0; 6], &address.octets()].concat();
+    let sender = socket(AddressFamily::Packet, SockType::Raw, SockFlag::SOCK_CLOEXEC, None)?;
+    sendto(sender.as_raw_fd(), &frame, &link, MsgFlags::empty())?;
+    Ok(())
 }
 
 /// The name of the end of a host's cable on this machine.

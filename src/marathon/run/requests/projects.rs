@@ -1,10 +1,11 @@
 //! Requests to `/mesita/v1/projects`.
 
-use mesita_api::marathon::{Done, MarathonError, Response};
-use mesita_api::projects::{ProjectChange, ProjectRequest};
-use mesita_definitions::Command;
+use mesita_api::archives::pin_of;
+use mesita_api::marathon::{App, Done, MarathonError, Response};
+use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
+use mesita_definitions::{AppSpec, Command, Plan, State};
 use mesita_registry::core::RECORDS_PROJECTS;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::answer::{Answer, Proposal, RequestContext};
 use super::change::{Draft, bad_shape};
@@ -37,8 +38,10 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
             return Ok(Answer::Input(Input::RenewLease { app_id }, Response::empty(Done::Nothing)));
         }
         ProjectRequest::Change { name, change, is_dry_run, author } => {
-            let PlannedRelease { plan, receipt } = plan(&name, *change, &author, context)?;
+            let PlannedRelease { plan, mut receipt } = plan(&name, *change, &author, context)?;
+            receipt.warnings.extend(context.core.interruptions(&plan));
             if !is_dry_run {
+                check_pinned_images(&plan, context.state)?;
                 let (deployment_id, version) = (plan.deployment_id.clone(), plan.version);
                 let proposal = Proposal::new(Command::Put(Box::new(plan)), Response::ok(json!(receipt)));
                 return Ok(Proposal { deployment_id, version, ..proposal }.into());
@@ -47,6 +50,36 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
         }
     };
     Ok(Answer::Now(Response::ok(document)))
+}
+
+/// Refuses a plan with an image that the masters should keep, but do not. No registry has it, either.
+fn check_pinned_images(plan: &Plan, state: &State) -> Result<(), MarathonError> {
+    let started = plan.apps.iter().filter(|version| version.last_config_change_ns == version.version_ns);
+    // The framework has just encoded these definitions.
+    for app in started.filter_map(|version| AppSpec::of_version(version).ok()) {
+        let is_missing = |image: &&str| pin_of(image).is_some() && state.images().find(image).is_none();
+        if let Some(image) = app.images().find(is_missing) {
+            let id = app.id();
+            return Err(MarathonError::BadRequest(format!(
+                "nothing was changed: the masters no longer keep the image {image} of {id}; deploy it again from the machine that has it"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a service gets replicas that share a port which the engine has bound for its present container. That container would
+/// keep all clients.
+fn begins_to_share_ports(app: &Value, context: RequestContext<'_>) -> bool {
+    // `plan_release` reports an app that cannot be read.
+    let Ok(new) = serde_json::from_value::<App>(app.clone()).map(AppSpec::new) else { return false };
+    let view = context.core.view();
+    let has_bound_ports =
+        |old: &AppSpec| old.fixed_ports().next().is_some() && !context.core.shares_ports(old);
+    view.has_one_node()
+        && new.instances() > 1
+        && context.core.shares_ports(&new)
+        && view.app(new.id()).is_some_and(has_bound_ports)
 }
 
 fn plan(
@@ -60,6 +93,9 @@ fn plan(
         for (index, service) in apply.services.iter_mut().enumerate() {
             let malformed = || bad_shape(&format!("/services({index})/app"), "an app must be an object");
             service.app = json!(draft.read(service.app.as_object().ok_or_else(malformed)?)?);
+            if service.recreate == Recreate::IfChanged && begins_to_share_ports(&service.app, context) {
+                service.recreate = Recreate::Always;
+            }
             if service.app["labels"].get(mesita_api::replicas::TEMPLATES).is_some()
                 && !context.core.view().has_copy_records()
             {

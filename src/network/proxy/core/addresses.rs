@@ -28,11 +28,14 @@ impl NetworkAddresses {
     ) -> Option<Ipv4Addr> {
         // A program in the container can write to the list of hosts from which the node knows the address.
         if known.is_some_and(|address| {
-            !self.is_for_services(address) || taken.contains(&address) && !self.used.contains_key(&address)
+            !self.may_hold(address) || taken.contains(&address) && !self.used.contains_key(&address)
         }) {
             return None;
         }
-        let has_service = |(_, (own, _)): &(&Ipv4Addr, &(ProjectService, usize))| own == service;
+        // The former address of an instance stays only for the containers that know it.
+        let has_service = |(address, (own, _)): &(&Ipv4Addr, &(ProjectService, usize))| {
+            own == service && self.is_for_services(**address)
+        };
         let address = known.or_else(|| self.used.iter().find(has_service).map(|(address, _)| *address));
         let address = address.or_else(|| {
             let text = format!("{node} {}/{}", service.project, service.service);
@@ -58,6 +61,11 @@ impl NetworkAddresses {
             return None;
         }
         self.used.remove(&address).map(|(service, _)| service)
+    }
+
+    /// Whether the proxy can have this address: one for services, or one that an instance has left.
+    fn may_hold(&self, address: Ipv4Addr) -> bool {
+        self.is_for_services(address) || network_ranges::of_instances(self.subnet).contains(address)
     }
 
     /// Whether a service can have this address. The last address of a network stands for all of its hosts.

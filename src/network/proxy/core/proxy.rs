@@ -199,7 +199,8 @@ impl Proxy {
     }
 
     /// Whether the node, and not the engine, should listen on the published ports of a container that starts now. Two
-    /// nodes on one machine could not agree on who does. And on the only node, the engine keeps the address of the client.
+    /// nodes on one machine could not agree on who does. On the only node, the engine keeps the address of the client, unless
+    /// the task asks for the proxy (`api::forwarding`).
     #[must_use]
     pub fn owns_published_ports(&self) -> bool {
         self.may_publish && self.nodes.are_several() && !self.nodes.share_machine()

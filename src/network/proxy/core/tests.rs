@@ -161,6 +161,16 @@ fn an_address_stays_as_long_as_a_container_knows_it() {
 }
 
 #[test]
+fn the_former_address_of_an_instance_is_held_only_for_the_containers_that_know_it() {
+    let mut proxy = proxy();
+    let former = Ipv4Addr::new(172, 18, 70, 1);
+    let in_use = EngineNetwork { taken: BTreeSet::from([former]), ..network() };
+    assert!(proxy.join(&in_use, BTreeMap::from([(service("web"), Some(former))])).is_empty());
+    assert_eq!(join(&mut proxy, "web", Some(former)), former);
+    assert_ne!(join(&mut proxy, "web", None), former);
+}
+
+#[test]
 fn addresses_in_use_are_avoided() {
     let mut proxy = proxy();
     let first = join(&mut proxy, "db", None);

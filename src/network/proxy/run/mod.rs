@@ -404,6 +404,14 @@ impl ServiceNetwork for Handle {
         self.give_addresses(network, self.needed_addresses(services).await?).await
     }
 
+    async fn forward(
+        &self,
+        network: EngineNetwork,
+        services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
+    ) -> Option<ServiceAddresses> {
+        self.give_addresses(network, services).await
+    }
+
     fn names_of_services(&self) -> watch::Receiver<Arc<NamesOfServices>> {
         self.shared.state().services.subscribe()
     }

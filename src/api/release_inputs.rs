@@ -1,0 +1,51 @@
+//! What the releases of a project need on a machine: their images, and the archives with their files.
+//!
+//! The leader tells the agents of a project which images its restorable releases have, so that they keep these and free the
+//! others. Before a rollback, it also asks what they lack.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::kept_container::RestoredImage;
+
+/// Asks an agent to keep the images of a project's releases, and to check what some services need.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReleaseInputs {
+    /// The project.
+    pub project: String,
+    /// The ids of the images in the restorable releases, without the images that the masters keep.
+    pub kept_images: BTreeSet<String>,
+    /// What the agent checks, by service.
+    pub needed: BTreeMap<String, ServiceInputs>,
+}
+
+/// What a container of a service needs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ServiceInputs {
+    /// The name of its image.
+    pub image: String,
+    /// The image that this name meant in the release.
+    pub restored: Option<RestoredImage>,
+    /// The host paths that stand for files in archives.
+    pub snapshots: Vec<String>,
+}
+
+/// The answer to [`ReleaseInputs`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MissingInputs {
+    /// What the agent lacks, in a sentence for each service that it cannot start.
+    pub by_service: BTreeMap<String, String>,
+}
+
+/// The form in which [`ReleaseInputs`] reach an agent, in the place of a [`crate::projects::Prune`]. An agent of an earlier
+/// version reads it as a request for no project, and reports nothing.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct InputsCall {
+    /// `None` if the call is a `Prune`.
+    pub release_inputs: Option<ReleaseInputs>,
+}

@@ -1,0 +1,97 @@
+//! The images and files that the restorable releases of a project need ([`mesita_api::release_inputs`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesita_api::archives::{SnapshotPath, pin_of};
+use mesita_api::kept_container::{RestoredImage, compose_labels};
+use mesita_api::projects::{Receipt, ServiceAction};
+use mesita_api::release_inputs::ServiceInputs;
+use mesita_definitions::{AppSpec, ReleaseRecord, State, writes_to_host};
+
+use super::containers::{name_of, scale_of};
+
+/// A service that a rollback gives new containers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredService {
+    /// What these need.
+    pub inputs: ServiceInputs,
+    /// The agents of which at least one must have that.
+    pub agent_ids: BTreeSet<String>,
+}
+
+/// The definitions in a release. A rollback reports those that cannot be read.
+fn services_of(release: &ReleaseRecord) -> impl Iterator<Item = AppSpec> {
+    release.definitions.iter().filter_map(|definition| AppSpec::decode(definition).ok())
+}
+
+/// The name of the image of a service, and the id that this name meant in its release. `None` for a pinned image.
+fn recorded_image(app: &AppSpec) -> Option<(&str, &str)> {
+    let name = app.images().next().unwrap_or_default();
+    let id = app.kept.as_ref()?.identity.labels.get(compose_labels::IMAGE)?;
+    pin_of(name).is_none().then_some((name, id))
+}
+
+/// The ids of the images that engines must keep for the restorable releases of a project.
+#[must_use]
+pub fn kept_images(state: &State, project: &str) -> BTreeSet<String> {
+    let services = state.projects().restorable(project).flat_map(services_of);
+    services.filter_map(|app| recorded_image(&app).map(|(_, id)| id.to_owned())).collect()
+}
+
+/// The image to which a service returns with its definition from the release `number`.
+pub(super) fn restored_image(
+    state: &State,
+    project: &str,
+    number: u64,
+    app: &AppSpec,
+) -> Option<RestoredImage> {
+    let (name, id) = recorded_image(app)?;
+    // The present definition may be a rollback itself, and so say nothing about what the name means now.
+    let later = state.projects().restorable(project).rev().take_while(|release| release.number > number);
+    let replaced_id = later.flat_map(services_of).find_map(|other| {
+        let (other_name, other_id) = recorded_image(&other)?;
+        (other_name == name && other_id != id).then(|| other_id.to_owned())
+    });
+    let replaced_before = app.kept.as_ref()?.restored_image.as_ref().and_then(|one| one.replaced_id.clone());
+    Some(RestoredImage { id: id.to_owned(), replaced_id: replaced_id.or(replaced_before) })
+}
+
+/// The services that get new containers in the rollback that a dry run has described, by name.
+#[must_use]
+pub fn restored_services(
+    state: &State,
+    project: &str,
+    dry_run: &Receipt,
+) -> BTreeMap<String, RestoredService> {
+    let mut restored = BTreeMap::new();
+    let Some(release) = dry_run.restores.and_then(|number| state.projects().release(project, number)) else {
+        return restored;
+    };
+    for app in services_of(release).filter(|app| scale_of(app) > 0) {
+        let action = dry_run.actions.get(name_of(&app));
+        let Some(image) = app.images().next() else { continue };
+        if !matches!(action, Some(ServiceAction::Create | ServiceAction::Recreate)) {
+            continue;
+        }
+        let volumes = app.definition.container.iter().flat_map(|container| &container.volumes);
+        let paths = volumes.filter_map(|volume| volume.host_path.clone());
+        let inputs = ServiceInputs {
+            image: image.to_owned(),
+            restored: restored_image(state, project, release.number, &app),
+            snapshots: paths.filter(|path| SnapshotPath::parse(path).is_some()).collect(),
+        };
+        let agent_ids = possible_agents(state, project, &app);
+        restored.insert(name_of(&app).to_owned(), RestoredService { inputs, agent_ids });
+    }
+    restored
+}
+
+/// The agents that have the data of a service, or else all that have run its project.
+fn possible_agents(state: &State, project: &str, app: &AppSpec) -> BTreeSet<String> {
+    let instances = state.instances().values().filter(|instance| instance.app_id == app.id());
+    let own: BTreeSet<String> = instances.map(|instance| instance.agent_id.clone()).collect();
+    if writes_to_host(app) && !own.is_empty() {
+        return own;
+    }
+    state.projects().get(project).into_iter().flat_map(|record| record.agent_ids.clone()).collect()
+}

@@ -1,0 +1,246 @@
+//! Keeps the images of the releases that a rollback can restore.
+//!
+//! The masters keep pinned images. Any other image is known by a name that the next build or pull takes away. The containerd
+//! image store then drops it at once, and the classic one at `docker image prune`. So such an image gets a second name when a
+//! container uses it, `mesita-release:PROJECT.ID`, and loses it when no restorable release has it any more.
+//!
+//! The id in that name is the one that the release records, which the client's engine has reported. Another engine may have
+//! another id for the same image.
+
+use std::collections::{BTreeSet, HashMap};
+
+use bollard::Docker;
+use bollard::models::ImageInspect;
+use bollard::query_parameters::{ListImagesOptionsBuilder, RemoveImageOptions};
+use mesita_agent::core::container::LaunchSpec;
+use mesita_api::archives::{ArchiveId, SnapshotPath, pin_of};
+use mesita_api::config::EngineSharing;
+use mesita_api::kept_container::{RestoredImage, compose_labels};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
+
+use super::containers::Shared;
+use super::engine_networks::digest;
+use crate::engine::{
+    EngineError, RegistryLogins, find_image, if_applicable, pull, tag_image, tag_same_content,
+};
+
+/// The repository of the second names.
+const REPOSITORY: &str = "mesita-release";
+/// Hexadecimal digits of an image's id in its second name.
+const ID_DIGITS: usize = 16;
+/// Longest name of a project that fits into a tag, which may have 128 characters.
+const MAX_PROJECT_LENGTH: usize = 100;
+
+/// What the second names of a project's images begin with.
+fn prefix_of(project: &str) -> String {
+    if project.len() > MAX_PROJECT_LENGTH {
+        return format!("{REPOSITORY}:{}.", digest(project));
+    }
+    format!("{REPOSITORY}:{project}.")
+}
+
+fn short_id(id: &str) -> &str {
+    let digits = id.trim_start_matches("sha256:");
+    digits.get(..ID_DIGITS).unwrap_or(digits)
+}
+
+/// The second name of the image that a release of a project records with this id.
+fn release_name(project: &str, id: &str) -> String {
+    format!("{}{}", prefix_of(project), short_id(id))
+}
+
+/// The image of an earlier release, if the engine has it.
+///
+/// # Errors
+/// The engine does not answer.
+pub(super) async fn find_restored(
+    client: &Docker,
+    project: &str,
+    restored: &RestoredImage,
+) -> Result<Option<ImageInspect>, EngineError> {
+    match find_image(client, &restored.id).await? {
+        Some(image) => Ok(Some(image)),
+        None => find_image(client, &release_name(project, &restored.id)).await,
+    }
+}
+
+/// The sentence for an image of an earlier release that is gone.
+pub(super) fn gone(name: &str, restored: &RestoredImage) -> String {
+    let id = short_id(&restored.id);
+    format!(
+        "the engine no longer has the image {id} that {name} was in that release; build or pull it again, and deploy"
+    )
+}
+
+impl Shared {
+    /// Whether the image that has the name now can stand in for that of an earlier release. On a laptop, the release has
+    /// recorded the id of this very engine.
+    pub(super) fn name_stands_in(&self, restored: &RestoredImage) -> bool {
+        restored.replaced_id.is_none() && self.config.sharing == EngineSharing::Exclusive
+    }
+
+    /// Gives the image of a service's container its second name. `engine_id` is its id in this engine.
+    pub(super) async fn keep_image_of(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+        name: &str,
+        engine_id: &str,
+    ) {
+        let Some((service, kept)) = spec.service.as_ref().zip(spec.kept()) else { return };
+        let Some(recorded) = kept.identity.labels.get(compose_labels::IMAGE) else { return };
+        // Nothing would remove the names that a temporary cluster has given.
+        if service.is_one_off || pin_of(name).is_some() || self.config.owner.is_temporary {
+            return;
+        }
+        let second_name = release_name(&service.own.project, recorded);
+        let keeping = async {
+            if find_image(client, &second_name).await?.is_none() {
+                tag_image(client, engine_id, &second_name).await?;
+            }
+            Ok::<(), EngineError>(())
+        };
+        // The service can run all the same, and a rollback checks for the image first.
+        if let Err(problem) = keeping.await {
+            tracing::warn!(%problem, image = name, "a rollback may not find the image of this release");
+        }
+    }
+
+    /// Keeps exactly these images of a project. One that a container uses stays in any case.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub(super) async fn keep_only_images(
+        &self,
+        project: &str,
+        ids: &BTreeSet<String>,
+    ) -> Result<(), EngineError> {
+        if self.config.owner.is_temporary {
+            return Ok(());
+        }
+        let client = self.engine.client().await?;
+        let _lock = self.release_tags.lock().await;
+        let filters = HashMap::from([("reference".to_owned(), vec![REPOSITORY.to_owned()])]);
+        let images =
+            client.list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build())).await?;
+        // Podman puts a registry before each name.
+        let names =
+            images.iter().flat_map(|image| &image.repo_tags).filter_map(|name| name.rsplit('/').next());
+        let prefix = prefix_of(project);
+        let mut unneeded: BTreeSet<&str> = names.filter(|name| name.starts_with(&prefix)).collect();
+        for id in ids {
+            let name = release_name(project, id);
+            if !unneeded.remove(name.as_str()) && find_image(client, id).await?.is_some() {
+                tag_image(client, id, &name).await?;
+            }
+        }
+        for name in unneeded {
+            if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
+        }
+        Ok(())
+    }
+
+    /// See [`Containerizer::keep_inputs`](mesita_agent::containerizer::Containerizer::keep_inputs).
+    pub(super) async fn keep_inputs(&self, inputs: &ReleaseInputs) -> Result<MissingInputs, EngineError> {
+        self.keep_only_images(&inputs.project, &inputs.kept_images).await?;
+        let client = self.engine.client().await?;
+        let mut missing = MissingInputs::default();
+        for (service, needed) in &inputs.needed {
+            let problem = match self.missing_image(client, &inputs.project, needed).await? {
+                Some(problem) => Some(problem),
+                None => self.missing_files(needed).await,
+            };
+            if let Some(problem) = problem {
+                missing.by_service.insert(service.clone(), problem);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Why a launch would not get its image. Pulls the image, as the launch would.
+    async fn missing_image(
+        &self,
+        client: &Docker,
+        project: &str,
+        needed: &ServiceInputs,
+    ) -> Result<Option<String>, EngineError> {
+        let name = needed.image.as_str();
+        if let Some(restored) = &needed.restored
+            && find_restored(client, project, restored).await?.is_some()
+        {
+            return Ok(None);
+        }
+        if find_image(client, name).await?.is_none() {
+            if pin_of(name).is_some() {
+                return self.missing_pinned_image(client, name).await;
+            }
+            if let Err(error) = pull(client, name, &RegistryLogins::of_user(), |_| {}).await {
+                return Ok(Some(format!("the engine no longer has the image {name}: {error}")));
+            }
+        }
+        let Some(restored) = needed.restored.as_ref().filter(|one| !self.name_stands_in(one)) else {
+            return Ok(None);
+        };
+        let is_gone = find_restored(client, project, restored).await?.is_none();
+        Ok(is_gone.then(|| gone(name, restored)))
+    }
+
+    async fn missing_pinned_image(&self, client: &Docker, name: &str) -> Result<Option<String>, EngineError> {
+        if tag_same_content(client, name).await? {
+            return Ok(None);
+        }
+        let found = match &self.archives {
+            Some(source) => source.find_image(name).await,
+            None => Ok(None),
+        };
+        Ok(match found {
+            Ok(Some(image)) => self.missing_archive(image.archive, &format!("the image {name}")).await,
+            Ok(None) => {
+                Some(format!("the masters no longer keep the image {name}; build it again, and deploy"))
+            }
+            Err(error) => Some(format!("no master could be asked for the image {name}: {error}")),
+        })
+    }
+
+    async fn missing_files(&self, needed: &ServiceInputs) -> Option<String> {
+        for SnapshotPath { archive, name } in
+            needed.snapshots.iter().filter_map(|path| SnapshotPath::parse(path))
+        {
+            if let Some(problem) = self.missing_archive(archive, &name).await {
+                return Some(problem);
+            }
+        }
+        None
+    }
+
+    async fn missing_archive(&self, archive: ArchiveId, what: &str) -> Option<String> {
+        let Some(source) = &self.archives else {
+            return Some(format!("this cluster keeps no copy of {what}"));
+        };
+        match source.open(archive, &|_| {}).await {
+            Ok(_) => None,
+            Err(error) => {
+                Some(format!("no master has its copy of {what} ({error}); deploy that version again"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_api::docker::check_image;
+
+    use super::*;
+
+    #[test]
+    fn second_names_are_valid_and_belong_to_one_project() {
+        let id = format!("sha256:{}", "0123456789abcdef".repeat(4));
+        assert_eq!(release_name("shop", &id), "mesita-release:shop.0123456789abcdef");
+        assert!(!release_name("shop-2", &id).starts_with(&prefix_of("shop")));
+        for project in ["mesita", "a__-", &"a".repeat(300)] {
+            let name = release_name(project, &id);
+            assert_eq!(check_image(&name), Ok(()), "{name}");
+            assert!(pin_of(&name).is_none() && name.len() < REPOSITORY.len() + 128, "{name}");
+        }
+    }
+}

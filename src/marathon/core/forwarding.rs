@@ -1,0 +1,197 @@
+//! Decides which services of a node are reached through its proxy, so that their instances can stand in for each other.
+//!
+//! On several nodes, all names and published ports lead to the proxy. The only node leaves both to the engine where it can:
+//! that way is faster, needs no root, and shows the address of the client. But then the old instance must end before its
+//! successor gets its address and its ports. So the proxy takes over
+//!
+//! - the names and the ports of a service with `order: start-first` or with several replicas, and
+//! - the names of a service without data and ports that has a route in the ingress.
+//!
+//! `interruptions` tells the user about the other services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesita_api::deploy_policy::UpdateOrder;
+use mesita_api::forwarding::{Forwarding, ProxyAbility};
+use mesita_api::ingress::labels;
+use mesita_api::service_names::network_names;
+use mesita_api::task_labels::{NETWORKS, NetworkSettings, ONE_OFF, PROJECT, SERVICE, networks};
+use mesita_base::id::NodeId;
+use mesita_definitions::{AppSpec, HostPort, Protocols, shared_data};
+
+use super::service_names::MAX_COMPARED_AGENTS;
+use super::state::Services;
+
+/// Only root may listen on lower ports.
+const FIRST_UNPRIVILEGED_PORT: u32 = 1_024;
+
+/// Why other containers know the address of a service's container, which its successor therefore needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DirectAddress {
+    /// The service has not asked for the proxy.
+    ByDefault,
+    /// It is in an external network, or in one whose addresses the user manages.
+    ForeignNetwork,
+    /// The proxy cannot have addresses in the engine's networks.
+    NoProxy,
+}
+
+impl Services {
+    /// Tells the framework the nodes and the host names of the agents.
+    pub(super) fn set_hosts<'a>(&mut self, agents: impl Iterator<Item = (Option<NodeId>, &'a str)>) {
+        let mut nodes = BTreeMap::new();
+        let mut agents = agents.take(MAX_COMPARED_AGENTS);
+        self.nodes_share_machine = agents.any(|(node, host)| *nodes.entry(host).or_insert(node) != node);
+    }
+
+    /// What the proxies of all nodes can do. A cluster on a developer's machine leaves everything to the engine.
+    pub(super) fn proxy_ability(&self) -> ProxyAbility {
+        if !self.nodes.have_names() || self.nodes_share_machine {
+            return ProxyAbility::Nothing;
+        }
+        let agents = self.nodes.agents().take(MAX_COMPARED_AGENTS);
+        agents.map(|agent| ProxyAbility::of(&agent.info.attributes)).min().unwrap_or(ProxyAbility::Nothing)
+    }
+
+    /// What the proxy forwards for a new task of an app.
+    pub(super) fn forwarding(&self, app: &AppSpec) -> Forwarding {
+        let forwarded = self.neighbours(app.id()).filter(|other| self.forwards_names(other));
+        Forwarding {
+            own_names: self.forwards_names(app),
+            published_ports: self.shares_ports(app),
+            other_services: forwarded
+                .filter_map(|other| other.definition.labels.get(SERVICE).cloned())
+                .collect(),
+        }
+    }
+
+    /// Whether the names of a service lead to the proxy of the only node.
+    pub(super) fn forwards_names(&self, app: &AppSpec) -> bool {
+        self.has_one_node
+            && (asks_for_overlap(app) || is_stateless_web_service(app))
+            && self.proxy_ability() == ProxyAbility::Full
+            && has_only_plain_networks(app)
+    }
+
+    /// Whether the instances of a service share its published ports on one machine, because the proxy listens there.
+    pub fn shares_ports(&self, app: &AppSpec) -> bool {
+        if !asks_for_overlap(app) || !has_forwardable_ports(app) || self.offered_port(app).is_some() {
+            return false;
+        }
+        match self.proxy_ability() {
+            ProxyAbility::Nothing => false,
+            ProxyAbility::Ports => app.fixed_ports().all(|port| port.number >= FIRST_UNPRIVILEGED_PORT),
+            ProxyAbility::Full => true,
+        }
+    }
+
+    /// A fixed port of an app that an agent offers to tasks. It belongs to one task at a time.
+    pub(super) fn offered_port(&self, app: &AppSpec) -> Option<u32> {
+        let agents = || self.nodes.agents().take(MAX_COMPARED_AGENTS);
+        let is_offered = |port: &u32| agents().any(|agent| self.offered_ports.has(agent.id(), *port));
+        app.fixed_ports().map(|port| port.number).find(is_offered)
+    }
+
+    /// Why other containers may know the addresses of an app's containers. `None` if they know the proxy's, or none.
+    pub(super) fn direct_address(&self, app: &AppSpec) -> Option<DirectAddress> {
+        if !self.has_one_node || !is_service(app) || self.forwards_names(app) {
+            return None;
+        }
+        if is_named_in_external_network(app) {
+            return Some(DirectAddress::ForeignNetwork);
+        }
+        if self.service_names(app.id()).is_empty() {
+            return None;
+        }
+        if !has_only_plain_networks(app) {
+            return Some(DirectAddress::ForeignNetwork);
+        }
+        if self.proxy_ability() == ProxyAbility::Full {
+            return Some(DirectAddress::ByDefault);
+        }
+        // The user has asked for the overlap, and no service says that it is a client.
+        let is_dependency = |other: &AppSpec| other.depends_on.iter().any(|one| one.app_id == app.id());
+        if self.nodes.have_names() && starts_first(app) && !self.neighbours(app.id()).any(is_dependency) {
+            return None;
+        }
+        Some(DirectAddress::NoProxy)
+    }
+}
+
+fn is_service(app: &AppSpec) -> bool {
+    let labels = &app.definition.labels;
+    labels.contains_key(PROJECT) && !labels.contains_key(ONE_OFF)
+}
+
+/// The order of updates decides also for rollbacks, so that these change no container's way to its clients.
+fn order(app: &AppSpec) -> Option<UpdateOrder> {
+    app.deploy.update?.order
+}
+
+pub(super) fn starts_first(app: &AppSpec) -> bool {
+    order(app) == Some(UpdateOrder::StartFirst)
+}
+
+/// Whether the user wants several instances of a service to run at the same time.
+pub(super) fn asks_for_overlap(app: &AppSpec) -> bool {
+    let stopped_scale = app.kept.as_ref().and_then(|kept| kept.stopped_scale);
+    let has_replicas =
+        stopped_scale.unwrap_or(app.definition.instances) > 1 || app.deploy.autoscale.is_some();
+    is_service(app) && app.replica.is_none() && (starts_first(app) || has_replicas)
+}
+
+/// Whether the ingress leads to a service, and nothing but its address would keep it from starting first.
+fn is_stateless_web_service(app: &AppSpec) -> bool {
+    is_service(app)
+        && app.replica.is_none()
+        && order(app).is_none()
+        && app.fixed_ports().next().is_none()
+        && shared_data(app, app).is_none()
+        && has_route(app)
+}
+
+pub(super) fn has_route(app: &AppSpec) -> bool {
+    let all = app.definition.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    labels::read(all).iter().flatten().any(|backend| backend.routes().next().is_some())
+}
+
+/// Whether a service has fixed ports, and the proxy can listen on all of them in the place of the engine.
+pub(super) fn has_forwardable_ports(app: &AppSpec) -> bool {
+    let for_tcp =
+        app.ports.iter().filter(|port| port.protocols == Protocols::Tcp && port.container.is_some());
+    let numbers: BTreeSet<u32> = for_tcp
+        .filter_map(|port| match port.host {
+            HostPort::Fixed(number) => Some(number),
+            HostPort::None | HostPort::Any => None,
+        })
+        .collect();
+    !numbers.is_empty() && numbers.len() == app.fixed_ports().count() && has_only_bridges(app)
+}
+
+/// Whether an app joins a network, and the project has given none of them another driver.
+fn has_only_bridges(app: &AppSpec) -> bool {
+    let is_bridge =
+        |settings: &NetworkSettings| settings.driver.as_deref().is_none_or(|driver| driver == "bridge");
+    !network_names(app.parameters()).is_empty() && own_networks(app).values().all(is_bridge)
+}
+
+/// The networks that agents create for an app. The label was checked when the app was submitted.
+fn own_networks(app: &AppSpec) -> BTreeMap<String, NetworkSettings> {
+    app.definition.labels.get(NETWORKS).and_then(|text| networks(text).ok()).unwrap_or_default()
+}
+
+/// Whether an app has names only in bridges of its project whose addresses the agent chooses.
+fn has_only_plain_networks(app: &AppSpec) -> bool {
+    let own = own_networks(app);
+    let is_plain = |network: &String| own.get(network).is_some_and(NetworkSettings::is_plain_bridge);
+    let joined = network_names(app.parameters());
+    !joined.is_empty() && joined.iter().all(|(network, names)| names.is_empty() || is_plain(network))
+}
+
+/// Whether containers outside of its project, such as a common proxy, can find an app by name.
+fn is_named_in_external_network(app: &AppSpec) -> bool {
+    let own = own_networks(app);
+    network_names(app.parameters())
+        .iter()
+        .any(|(network, names)| !names.is_empty() && !own.contains_key(network))
+}

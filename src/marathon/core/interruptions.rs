@@ -1,0 +1,98 @@
+//! Tells the user, before a release begins, which services it interrupts and why.
+
+use mesita_api::deploy_policy::UpdateOrder;
+use mesita_api::forwarding::ProxyAbility;
+use mesita_api::task_labels::SERVICE;
+use mesita_definitions::{AppSpec, Plan, shared_address, shared_data};
+
+use super::forwarding::{DirectAddress, asks_for_overlap, has_forwardable_ports, has_route, starts_first};
+use super::state::Services;
+
+/// The remedy for a service that leaves its names or its ports to the engine.
+const START_FIRST: &str =
+    "with `deploy.update_config.order: start-first`, the proxy of the node takes them over";
+
+impl Services {
+    /// One sentence for each running service whose clients will notice the plan.
+    pub fn interruptions(&self, plan: &Plan) -> Vec<String> {
+        let replaced = plan.apps.iter().filter(|version| version.last_config_change_ns == version.version_ns);
+        // The framework has just encoded these definitions.
+        let replaced = replaced.filter_map(|version| AppSpec::of_version(version).ok());
+        replaced.filter_map(|new| self.interruption(&new)).collect()
+    }
+
+    fn interruption(&self, new: &AppSpec) -> Option<String> {
+        let name = new.definition.labels.get(SERVICE)?;
+        let (_, running) = self.instances_of(new.id()).find(|(_, status)| !status.is_over())?;
+        let old = running.app.as_deref()?;
+        // A laptop and `mesita compose` stop first as Docker Compose does. Replicas with an identity take turns.
+        let acts_as_compose = new.kept.as_ref().is_some_and(|kept| kept.stops_first);
+        let is_expected = acts_as_compose || !self.nodes.have_names() && !starts_first(new);
+        if is_expected || new.instances() == 0 || new.replica.is_some() {
+            return None;
+        }
+        if let Some(reason) = self.reason_to_stop_first(old, new) {
+            return Some(format!("{name} stops before its new instance starts: {reason}"));
+        }
+        if self.has_one_node && self.shares_ports(new) && !self.shares_ports(old) {
+            return Some(format!(
+                "{name} refuses connections for a moment, this time only: its published ports pass from the engine to the proxy"
+            ));
+        }
+        let has_clients = has_route(new) || self.shares_ports(new);
+        (has_clients && new.health_checks.is_empty()).then(|| {
+            format!("{name} has no health check, so its new instance gets requests as soon as it runs; add a healthcheck")
+        })
+    }
+
+    fn reason_to_stop_first(&self, old: &AppSpec, new: &AppSpec) -> Option<String> {
+        if let Some(data) = shared_data(old, new).filter(|_| !new.overlaps_on_data()) {
+            return Some(format!("both would use {data}, and two writers can destroy it"));
+        }
+        if new.update_policy().and_then(|policy| policy.order) == Some(UpdateOrder::StopFirst) {
+            return Some("its order is stop-first".to_owned());
+        }
+        if let Some(address) = shared_address(old, new) {
+            return Some(format!("both need the address {address}"));
+        }
+        if let Some(reason) = self.port_reason(old, new) {
+            return Some(reason);
+        }
+        let Some(direct) = self.direct_address(new) else {
+            let is_restart = self.starts_same_container(old, new);
+            return is_restart.then(|| "it starts again in the same container".to_owned());
+        };
+        let cause = match direct {
+            DirectAddress::ByDefault => format!("its names lead straight to its container; {START_FIRST}"),
+            DirectAddress::ForeignNetwork => {
+                "its network is external or has its own address settings".to_owned()
+            }
+            DirectAddress::NoProxy => {
+                "only a node that runs as root beside Docker can forward its names".to_owned()
+            }
+        };
+        Some(format!("other containers may keep its address, because {cause}"))
+    }
+
+    /// Why the only machine has no port for a new instance beside the old one.
+    fn port_reason(&self, old: &AppSpec, new: &AppSpec) -> Option<String> {
+        let mut needed = new.fixed_ports().filter(|port| old.fixed_ports().any(|held| held.collides(port)));
+        let number = needed.next().filter(|_| self.has_one_node)?.number;
+        if let Some(number) = self.offered_port(new) {
+            return Some(format!(
+                "both need the port {number}, which is among those that the node offers to tasks"
+            ));
+        }
+        if self.shares_ports(new) {
+            return None;
+        }
+        let cause = if !has_forwardable_ports(new) {
+            "the proxy shares only single TCP ports of a bridge network".to_owned()
+        } else if self.proxy_ability() == ProxyAbility::Nothing || asks_for_overlap(new) {
+            "only a node that runs as root beside Docker can share it".to_owned()
+        } else {
+            format!("the engine binds its ports so that it sees the addresses of its clients; {START_FIRST}")
+        };
+        Some(format!("both need the port {number}, and {cause}"))
+    }
+}

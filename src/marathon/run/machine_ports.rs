@@ -1,0 +1,156 @@
+//! Refuses a release that needs the ingress or the proxy at a port which another program of the leader's machine holds.
+//!
+//! No launch would fail for that: both keep trying to listen, and only write to the log.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use mesita_api::marathon::{App, MarathonError};
+use mesita_api::projects::Apply;
+use mesita_api::replicas::REPLICA;
+use mesita_api::task_labels::SERVICE;
+use mesita_definitions::routes::RequestedRoutes;
+use mesita_definitions::{AppSpec, State};
+
+/// Where the node of this master listens for services.
+#[derive(Clone, Debug)]
+pub struct MachinePorts {
+    /// The addresses that the ingress needs for a route, without those for which it has a substitute.
+    pub ingress: Vec<SocketAddr>,
+    /// The address of a published port that names none.
+    pub default_address: IpAddr,
+    /// Describes the program that holds a TCP port, unless that is mesita. Blocks.
+    pub find_holder: fn(SocketAddr) -> Option<String>,
+}
+
+/// A port that a release asks for anew.
+#[derive(Debug, PartialEq, Eq)]
+struct NeededPort {
+    address: SocketAddr,
+    service: String,
+    remedy: &'static str,
+}
+
+const INGRESS_REMEDY: &str =
+    "stop that program, or give the ingress other addresses with ingress.http_addr and ingress.https_addr";
+const REPLICA_REMEDY: &str = "stop that program, or choose another port";
+
+impl MachinePorts {
+    /// Checks the ports that the stored services do not ask for already.
+    ///
+    /// # Errors
+    /// Another program holds one.
+    pub(super) async fn check(&self, apply: &Apply, state: &State) -> Result<(), MarathonError> {
+        // The containers of Docker Compose end when their services are taken over.
+        if apply.takes_over {
+            return Ok(());
+        }
+        for NeededPort { address, service, remedy } in self.needed(apply, state) {
+            let find_holder = self.find_holder;
+            let holder = tokio::task::spawn_blocking(move || find_holder(address)).await;
+            let holder = holder.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
+            if let Some(holder) = holder.filter(|_| !is_port_of_app(state, address.port())) {
+                let problem = format!("{service} needs the port {address}, but {holder} has it; {remedy}");
+                return Err(MarathonError::Exists(problem));
+            }
+        }
+        Ok(())
+    }
+
+    fn needed(&self, apply: &Apply, state: &State) -> Vec<NeededPort> {
+        let mut needed = Vec::new();
+        for service in &apply.services {
+            let labels = service.app["labels"].as_object().into_iter().flatten();
+            if !labels.into_iter().any(|(name, _)| name == REPLICA || name.starts_with("HAPROXY_")) {
+                continue;
+            }
+            // The planning reports an app that cannot be read.
+            let Ok(app) = serde_json::from_value::<App>(service.app.clone()).map(AppSpec::new) else {
+                continue;
+            };
+            let stored =
+                state.apps().get(app.id()).and_then(|entry| AppSpec::of_version(&entry.current).ok());
+            let known: BTreeSet<SocketAddr> =
+                stored.iter().flat_map(|stored| self.ports_of(stored)).map(|port| port.address).collect();
+            needed.extend(self.ports_of(&app).into_iter().filter(|port| !known.contains(&port.address)));
+        }
+        needed
+    }
+
+    fn ports_of(&self, app: &AppSpec) -> Vec<NeededPort> {
+        let name =
+            app.replica.as_ref().map(|replica| &replica.service).or(app.definition.labels.get(SERVICE));
+        let service = name.map_or(app.id(), String::as_str);
+        let port = |address, remedy| NeededPort { address, service: service.to_owned(), remedy };
+        let mut ports = Vec::new();
+        if RequestedRoutes::of(app).routes().next().is_some() {
+            ports.extend(self.ingress.iter().map(|address| port(*address, INGRESS_REMEDY)));
+        }
+        for (address, number, _) in app.replica.iter().flat_map(|replica| &replica.ports) {
+            ports.push(port(
+                SocketAddr::new(address.unwrap_or(self.default_address), *number),
+                REPLICA_REMEDY,
+            ));
+        }
+        ports
+    }
+}
+
+/// Whether the engine may hold a port for an app. The planning knows whether that app gives it up.
+fn is_port_of_app(state: &State, number: u16) -> bool {
+    let mut apps = state.apps().values().filter_map(|entry| AppSpec::of_version(&entry.current).ok());
+    apps.any(|app| app.fixed_ports().any(|port| port.number == u32::from(number)))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_api::projects::ServiceDefinition;
+    use mesita_base::time::Timestamp;
+    use mesita_definitions::{Command, Plan, new_version};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn web(labels: Value, host_port: u32) -> Value {
+        let mappings = json!([{ "containerPort": 80, "hostPort": host_port }]);
+        let container = json!({ "type": "DOCKER", "docker": { "image": "x" }, "portMappings": mappings });
+        json!({ "id": "/shop/web", "labels": labels, "networks": [{ "mode": "container/bridge" }], "container": container })
+    }
+
+    async fn check(stored: Option<Value>, app: Value) -> Result<(), MarathonError> {
+        let mut state = State::default();
+        let apps = Vec::from_iter(
+            stored.map(|app| new_version("/shop/web".to_owned(), app.to_string().into_bytes(), 1, 1)),
+        );
+        state.apply(Command::Put(Box::new(Plan {
+            apps,
+            version: Timestamp::from_nanos(1),
+            ..Plan::default()
+        })));
+        let ports = MachinePorts {
+            ingress: vec![([0, 0, 0, 0], 80).into()],
+            default_address: [0, 0, 0, 0].into(),
+            find_holder: |_| Some("the process apache2 (7)".to_owned()),
+        };
+        let services = vec![ServiceDefinition { app, ..ServiceDefinition::default() }];
+        ports.check(&Apply { services, ..Apply::default() }, &state).await
+    }
+
+    #[tokio::test]
+    async fn a_new_route_is_refused_while_another_program_has_the_port_of_the_ingress() {
+        let routed = || web(json!({ SERVICE: "web", "HAPROXY_0_VHOST": "shop.test" }), 0);
+        let Err(MarathonError::Exists(problem)) = check(None, routed()).await else { panic!("accepted") };
+        assert!(
+            problem.starts_with("web needs the port 0.0.0.0:80, but the process apache2 (7) has it"),
+            "{problem}"
+        );
+        assert!(check(Some(web(json!({}), 0)), routed()).await.is_err());
+        assert_eq!(check(None, web(json!({}), 0)).await, Ok(()), "it has no route");
+        assert_eq!(check(Some(routed()), routed()).await, Ok(()), "an earlier conflict blocks no update");
+        assert_eq!(
+            check(Some(web(json!({}), 80)), routed()).await,
+            Ok(()),
+            "its own container gives the port up"
+        );
+    }
+}

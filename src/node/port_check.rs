@@ -1,0 +1,41 @@
+//! Tells the service framework which ports of this machine its releases need, and who holds them.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use mesita_api::config::{Executor, NodeConfig};
+use mesita_marathon::run::MachinePorts;
+use mesita_os::port_holder::{self, Holder};
+use mesita_os::users;
+
+/// `None` for a node that runs no real tasks.
+pub(super) fn machine_ports(config: &NodeConfig) -> Option<MachinePorts> {
+    if config.executor == Executor::Fake {
+        return None;
+    }
+    // Without ACME, the port for HTTPS stays closed until an operator stores a certificate.
+    let https = config.ingress.https.filter(|_| config.ingress.acme.is_some());
+    let listeners = config.ingress.http.into_iter().chain(https);
+    let fixed = listeners.filter(|listen| listen.fallback_port.is_none() && listen.address.port() != 0);
+    let default_address = if config.peers.is_some() { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
+    Some(MachinePorts {
+        ingress: fixed.map(|listen| listen.address).collect(),
+        default_address: default_address.into(),
+        find_holder,
+    })
+}
+
+/// The program that holds a TCP port, unless it is this node or its data plane.
+fn find_holder(address: SocketAddr) -> Option<String> {
+    match port_holder::find(address, false)? {
+        Holder::Process { name, .. } if is_own_program(&name) => None,
+        Holder::Process { pid, name } => Some(format!("the process {name} ({pid})")),
+        Holder::User(user) => Some(format!("a process of {}", users::name_of(user))),
+    }
+}
+
+/// The system cuts the name of a program after 15 bytes.
+fn is_own_program(name: &str) -> bool {
+    let own = std::env::current_exe().unwrap_or_default();
+    let own = own.file_name().unwrap_or_default().as_encoded_bytes();
+    own.get(..name.len()) == Some(name.as_bytes())
+}
