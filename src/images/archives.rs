@@ -1,6 +1,6 @@
 //! Sends images and files of this machine to the masters of a cluster, which keep them for all machines.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,13 +11,16 @@ use mesita_api::docker::with_tag;
 use mesita_api::interfaces::archives::{
     ArchivesStatus, DescribeImageRequest, IMAGES_PATH, ImageDescription, ImageStatus, PATH, ReceivedArchive,
 };
+use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer};
+use mesita_api::marathon::Container;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_client::{ClientError, ProgressDisplay, Result};
+use mesita_client::{ClientError, Exit, ProgressDisplay, Result};
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
 use mesita_node::archive_store::identify;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::json;
 
 /// Bytes of an archive in one request. Masters take requests of up to 4 MiB.
 const PART_BYTES: u64 = 2 << 20;
@@ -33,6 +36,33 @@ pub struct ClusterArchives {
     pub status: ArchivesStatus,
     /// The images that this client has sent since then, with their archives.
     sent: Mutex<Vec<(String, String)>>,
+}
+
+/// The parts of a deployed app that say from where it has its image and its files.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DeployedApp {
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Its image and its mounts.
+    pub container: Option<Container>,
+    /// The number of its tasks that run.
+    pub tasks_running: u64,
+}
+
+impl DeployedApp {
+    /// The name of its image, with a tag.
+    #[must_use]
+    pub fn image(&self) -> Option<String> {
+        Some(with_tag(&self.container.as_ref()?.docker.as_ref()?.image))
+    }
+
+    /// A label that its project has given to its containers, such as the id of their image.
+    #[must_use]
+    pub fn container_label(&self, name: &str) -> Option<String> {
+        // Only the cluster writes this label.
+        KeptContainer::parse(self.labels.get(KEPT_CONTAINER)?).ok()?.identity.labels.remove(name)
+    }
 }
 
 impl ClusterArchives {
@@ -69,16 +99,33 @@ impl ClusterArchives {
         self.status.images.iter().find(|kept| kept.aliases.contains(&alias))
     }
 
-    /// The images of the apps that have a running task. Each has a tag.
+    /// The apps that the cluster has.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn running_images(&self) -> Result<BTreeSet<String>> {
-        let listed: Value = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
-        let apps = listed["apps"].as_array().into_iter().flatten();
-        let running = apps.filter(|app| app["tasksRunning"].as_u64() > Some(0));
-        let names = running.filter_map(|app| app.pointer("/container/docker/image")?.as_str());
-        Ok(names.map(with_tag).collect())
+    pub async fn deployed_apps(&self) -> Result<Vec<DeployedApp>> {
+        #[derive(Deserialize)]
+        struct AppList {
+            apps: Vec<DeployedApp>,
+        }
+        let listed: AppList = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
+        Ok(listed.apps)
+    }
+
+    /// Has the leading master pull an image. Returns false if it cannot.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn pull(&self, request: &DescribeImageRequest) -> Result<bool> {
+        loop {
+            // The master holds each answer for a while.
+            match self.describe(request).await {
+                Ok(ImageDescription::Pulling) => {}
+                Ok(ImageDescription::Present { .. }) => return Ok(true),
+                Err(error) if error.exit == Exit::NotFound => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Gives the masters an image of the local engine, unless they have it. Returns the name under which every machine has

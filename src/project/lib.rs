@@ -30,7 +30,7 @@ pub mod release;
 pub mod rollout;
 pub mod run;
 pub mod selection;
-pub mod several_machines;
+pub mod shipment;
 pub mod sources;
 pub mod start;
 pub mod volume_origin;

@@ -88,7 +88,7 @@ impl OrphanPolicy {
     pub(super) fn report(&self, list: &[Service], reporter: &dyn Reporter) {
         let (removed, staying) = self.divide(list.iter());
         if !removed.is_empty() {
-            reporter.note(&format!("removed {}, which the compose file no longer has", names(&removed)));
+            reporter.note(&format!("removing {}, which the compose file no longer has", names(&removed)));
         }
         if !staying.is_empty() {
             reporter.warning(&warning(&staying));

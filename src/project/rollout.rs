@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::kept_container::compose_labels;
-use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
+use mesita_api::projects::{Apply, Goal, ProjectChange, Receipt, Recreate};
 use mesita_api::task_labels::PROJECT;
 use mesita_api::{backup_policy, jobs, replicas};
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
@@ -98,18 +98,20 @@ impl Rollout {
         services.end_launch_delays(apps).await.map(|()| Change { min_run: self.min_run, ..change })
     }
 
-    /// What [`Rollout::send`] would do with each service, by name. `None` if it would use `/v2`, which has no dry run.
+    /// What the cluster would answer to [`Rollout::send`]. `None` if that would use `/v2`, which has no dry run, or if the request
+    /// is not known without an engine.
     ///
     /// # Errors
-    /// The cluster would refuse the apps, or it or the engine does not answer.
-    pub async fn dry_run(
-        &self,
-        services: &MarathonClient,
-        apps: &[Value],
-    ) -> Result<Option<BTreeMap<String, ServiceAction>>> {
+    /// The cluster would refuse the apps, or does not answer.
+    pub async fn dry_run(&self, services: &MarathonClient, apps: &[Value]) -> Result<Option<Receipt>> {
         let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
-        let change = ProjectChange::Apply(self.request(loaded, &client, apps).await?);
-        Ok(if_allowed(client.dry_run(&change).await)?.map(|receipt| receipt.actions))
+        match self.request(loaded, &client, apps).await {
+            Ok(apply) => if_allowed(client.dry_run(&ProjectChange::Apply(apply)).await),
+            Err(error) => {
+                tracing::debug!("there is no dry run: {error}");
+                Ok(None)
+            }
+        }
     }
 
     async fn project_for(

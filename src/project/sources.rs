@@ -22,9 +22,9 @@ use super::compose_apps::apps as apps_of_compose;
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
 use super::selection::select;
-use super::several_machines::Shipment;
+use super::shipment::Shipment;
 use super::volumes::TemporaryVolumes;
-use super::{app_files, cluster_search, several_machines};
+use super::{app_files, cluster_search, shipment};
 use crate::local::project_state::ProjectState;
 
 /// What the user has chosen to deploy.
@@ -250,7 +250,7 @@ impl Definitions {
         }
     }
 
-    /// Does the same as [`Definitions::into_apps`] for a cluster that runs already. If it has several machines, its masters
+    /// Does the same as [`Definitions::into_apps`] for a cluster that runs already. If it consists of nodes, its masters
     /// get the images and files of this one. `None` stands for a cluster that this command will start.
     ///
     /// # Errors
@@ -264,24 +264,22 @@ impl Definitions {
             Some(target) => ClusterArchives::of(target).await?,
             None => None,
         };
-        let remote = archives.as_ref().filter(|_| target.is_some_and(cluster_search::is_remote));
-        let project = self.compose_project();
-        let shared = archives.as_ref().filter(|archives| several_machines::needs_shipment(archives, project));
-        let (Some(archives), Some(target)) = (shared, target) else {
-            let mut apps = Box::pin(self.apps(remote, reporter)).await?;
+        let (Some(archives), Some(target)) = (&archives, target) else {
+            let mut apps = Box::pin(self.apps(None, reporter)).await?;
             if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {
                 volumes.give_to(&mut apps);
             }
             return Ok(apps);
         };
         if let Some(loaded) = &mut self.compose {
-            several_machines::prepare_secrets(&mut loaded.project, target).await?;
+            shipment::prepare_secrets(&mut loaded.project, target).await?;
         }
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
+        let remote = Some(archives).filter(|_| cluster_search::is_remote(target));
         let mut apps = Box::pin(self.apps(remote, reporter)).await?;
-        let mut shipment = Shipment::new(archives, project.as_ref(), reporter)?;
+        let mut shipment = Shipment::new(archives, target, project.as_ref(), reporter).await?;
         for app in &mut apps {
-            shipment.adapt(app, None).await?;
+            Box::pin(shipment.adapt(app, None)).await?;
         }
         shipment.finish().iter().for_each(|warning| reporter.warning(warning));
         Ok(apps)
@@ -329,11 +327,7 @@ fn means_service(word: &Path, request: &Request) -> bool {
     if !word.exists() || word.is_dir() {
         return true;
     }
-    // A pipe can be read only once.
-    let is_readable_twice = request.files.iter().all(|file| file.is_file());
-    let defined = is_readable_twice
-        .then(|| folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok())
-        .flatten();
+    let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok();
     let name = word.to_string_lossy();
     match defined.map(|loaded| loaded.project) {
         Some(project) => {
@@ -362,9 +356,7 @@ fn folder_as_file(folder: &Path) -> ClientError {
 /// unless it ends with `.json`.
 fn is_marathon(path: &Path) -> bool {
     let is_json = path.extension().is_some_and(|extension| extension == "json");
-    // A pipe can be read only once.
-    let text = Some(path).filter(|path| path.is_file()).and_then(|path| app_files::text_of(path).ok());
-    let Some(text) = text else { return is_json };
+    let Ok(text) = app_files::text_of(path) else { return is_json };
     let Ok(document) = read_document(path, &text) else { return is_json };
     let has = |key: &str| document.get(key).is_some();
     document.is_array()

@@ -1,4 +1,4 @@
-//! `mesita image`: manages the images that a cluster of several machines keeps.
+//! `mesita image`: manages the images that a cluster of nodes keeps.
 
 use clap::Subcommand;
 use mesita_api::archives::ArchiveId;

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::deploy_policy::UpdateOrder;
+use mesita_api::ingress;
 use mesita_api::marathon::{App, Container, Detail, HealthCheck, Parameter};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART};
 use mesita_definitions::{AppSpec, SERVICE_PORTS, shared_address, shared_data};
@@ -147,18 +149,30 @@ pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
     if !new.has_default_strategy() {
         return Some("as its upgradeStrategy says".to_owned());
     }
-    if let Some(data) = shared_data(&old, &new) {
+    if let Some(data) = shared_data(&old, &new).filter(|_| !new.overlaps_on_data()) {
         return Some(format!("in place, the old instance ends first: both use {data}"));
     }
     if let Some(address) = shared_address(&old, &new) {
         return Some(format!("in place, the old instance ends first: both use {address}"));
+    }
+    let order = new.update_policy().and_then(|policy| policy.order);
+    if order == Some(UpdateOrder::StopFirst) {
+        return Some("in place, the old instance ends first: its order is stop-first".to_owned());
+    }
+    // Only the cluster knows what its proxy can take over, and its dry run has the warnings.
+    let is_service = new.definition.labels.contains_key(PROJECT);
+    let has_route = new.definition.labels.contains_key(&ingress::labels::name(0, ingress::labels::VHOST));
+    let asks_for_proxy =
+        order.is_some() || new.instances() > 1 || has_route && new.fixed_ports().next().is_none();
+    if is_service && asks_for_proxy {
+        return Some("on a node, the new instance starts first, unless a warning says why not".to_owned());
     }
     let taken = new.fixed_ports().find(|port| old.fixed_ports().any(|other| port.collides(&other)));
     Some(match taken {
         Some(port) => {
             format!("in place, unless another machine has room: both use port {} of the host", port.number)
         }
-        None if new.definition.labels.contains_key(PROJECT) => {
+        None if is_service => {
             "in place if other services on its machine know its address; otherwise the new instance starts first"
                 .to_owned()
         }
@@ -404,6 +418,13 @@ mod tests {
         assert!(with_port.contains("port 8080"), "{with_port}");
         let free = replaced(&container("x:1", &[], 0, 0), &container("x:2", &[], 0, 0));
         assert!(free.contains("starts first"), "{free}");
+        for (order, words) in [("start-first", "starts first"), ("stop-first", "its order is stop-first")] {
+            let mut service = container("x:2", &[], 8080, 0);
+            let policy = json!({ "update": { "order": order } }).to_string();
+            service["labels"] = json!({ PROJECT: "shop", "mesita/deploy": policy });
+            let told = replaced(&container("x:1", &[], 8080, 0), &service);
+            assert!(told.contains(words), "{told}");
+        }
         assert_eq!(replaced(&json!({}), &json!({ "instances": 3 })), "");
         assert_eq!(replaced(&json!({ "instances": 0 }), &json!({ "cpus": 2 })), "");
         let strategy = json!({ "minimumHealthCapacity": 0.5, "maximumOverCapacity": 0 });

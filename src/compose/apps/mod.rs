@@ -10,7 +10,7 @@
 //! What an app cannot express is a [`Problem`] or a [`Warning`] at the key in the file. An unchanged service always
 //! becomes the same app. So the keys that earlier versions accepted without an effect are in its [`extras()`].
 //!
-//! If the services run on several machines, `several_machines` decides how the others get the images and files of this one.
+//! If the services run on nodes, `shipment` decides how these get the images and files of this one.
 //!
 //! This module uses neither the disk nor the engine. The caller finds out what the images contain ([`ImageFacts`]),
 //! checks the [`Requirement`]s, and writes the files ([`FileToWrite`]) before it submits the apps. It also pulls and
@@ -34,7 +34,7 @@ mod resources;
 mod rollout;
 mod security;
 mod service;
-mod several_machines;
+mod shipment;
 #[cfg(test)]
 mod tests;
 
@@ -46,9 +46,7 @@ pub use extras::extras;
 pub use image::ImageFacts;
 use mesita_api::marathon::App;
 pub use names::{app_id, image_name};
-pub use several_machines::{
-    HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
-};
+pub use shipment::{HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images};
 
 use self::draft::{Context, Draft, Findings, Place};
 use self::networks::LinkNames;

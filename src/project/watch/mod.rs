@@ -140,7 +140,8 @@ impl Watch {
         }
         let mut prepared = definitions.clone();
         prepared.build_again(rebuilt);
-        let apps = Box::pin(prepared.into_apps(deployer.reporter)).await?;
+        let apps =
+            Box::pin(prepared.into_apps_for(Some(deployer.services.target()), deployer.reporter)).await?;
         deployer.update(apps, &definitions, rebuilt).await?;
         self.definitions = definitions;
         self.develop.adopt(&self.definitions, deployer).await;

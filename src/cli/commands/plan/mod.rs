@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use mesita_api::marathon::App;
 use mesita_api::projects::ServiceAction;
+use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
@@ -26,7 +27,7 @@ use mesita_images::archives::ClusterArchives;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
 use mesita_project::rollout::Rollout;
-use mesita_project::several_machines::{Shipment, needs_shipment};
+use mesita_project::shipment::Shipment;
 use mesita_project::sources::{Definitions, no_definitions};
 use mesita_project::{app_files, orphans};
 use serde_json::{Value, json};
@@ -61,7 +62,7 @@ pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<Deploy
         None => BTreeMap::new(),
     };
     let rebuilds = definitions.rebuild;
-    let machines = OtherMachines::find(cluster.as_ref(), &mut definitions).await?;
+    let machines = Nodes::find(cluster.as_ref(), &mut definitions).await?;
     let rollout = Rollout::of(&definitions);
     let (mut wanted, mut warnings) = wanted(definitions, &current).await?;
     warnings.extend(machines.adapt(&mut wanted, &current).await?);
@@ -75,10 +76,14 @@ pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<Deploy
         let apps = wanted.iter().map(|(_, app)| json!(app)).chain(pods.documents());
         let apps: Vec<Value> = apps.collect();
         restarts = cluster.restarts(&apps).await?;
-        // Without an engine, or before the first build, the request that a deployment would send is not known.
-        let dry_run = Box::pin(rollout.dry_run(&cluster.client, &apps)).await;
-        decided =
-            dry_run.inspect_err(|error| tracing::debug!("there is no dry run: {error}")).unwrap_or_default();
+        match Box::pin(rollout.dry_run(&cluster.client, &apps)).await {
+            Ok(Some(receipt)) => {
+                warnings.extend(receipt.warnings);
+                decided = Some(receipt.actions);
+            }
+            Ok(None) => {}
+            Err(error) => warnings.push(format!("the cluster would not accept this deployment: {error}")),
+        }
         let apps = wanted.iter().map(|(_, app)| app);
         let users =
             apps.filter(|app| needed_secrets(app).any(|name| machines.changed_secrets.contains(name)));
@@ -218,10 +223,11 @@ impl ComparedCluster {
     }
 }
 
-/// The other machines of the cluster, which need images and files of this one. `deploy` changes the apps for them.
+/// The nodes of the cluster, which need images and files of this machine. `deploy` changes the apps for them.
 #[derive(Default)]
-struct OtherMachines {
-    archives: Option<ClusterArchives>,
+struct Nodes {
+    /// Their masters. `None` for a cluster on a laptop.
+    masters: Option<(ClusterArchives, Target)>,
     /// The compose project.
     project: Option<reader::Project>,
     /// The secrets of the project, which `deploy` puts into the store of the cluster.
@@ -230,15 +236,12 @@ struct OtherMachines {
     changed_secrets: BTreeSet<String>,
 }
 
-impl OtherMachines {
+impl Nodes {
     /// Finds out whether there are any. Then the services get their secrets from the store of the cluster.
     async fn find(cluster: Option<&ComparedCluster>, definitions: &mut Definitions) -> Result<Self> {
         let Some(cluster) = cluster else { return Ok(Self::default()) };
-        let archives = ClusterArchives::of(cluster.client.target()).await?;
-        let read = definitions.compose_project();
-        let Some(archives) = archives.filter(|archives| needs_shipment(archives, read)) else {
-            return Ok(Self::default());
-        };
+        let target = cluster.client.target().clone();
+        let Some(archives) = ClusterArchives::of(&target).await? else { return Ok(Self::default()) };
         let (mut project, mut own_secrets) = (None, Vec::new());
         let mut changed_secrets = BTreeSet::new();
         if let Some(loaded) = &mut definitions.compose {
@@ -250,7 +253,7 @@ impl OtherMachines {
             }
             project = Some(loaded.project.clone());
         }
-        Ok(Self { archives: Some(archives), project, own_secrets, changed_secrets })
+        Ok(Self { masters: Some((archives, target)), project, own_secrets, changed_secrets })
     }
 
     /// Changes the apps as `deploy` does, without sending anything. Returns warnings.
@@ -259,8 +262,8 @@ impl OtherMachines {
         wanted: &mut [(ServiceSummary, App)],
         current: &BTreeMap<String, App>,
     ) -> Result<Vec<String>> {
-        let Some(archives) = &self.archives else { return Ok(Vec::new()) };
-        let mut shipment = Shipment::preview(archives, self.project.as_ref())?;
+        let Some((archives, target)) = &self.masters else { return Ok(Vec::new()) };
+        let mut shipment = Shipment::preview(archives, target, self.project.as_ref()).await?;
         for (_, app) in wanted {
             let running = current.get(&app.id).and_then(|app| app.container.as_ref()?.docker.as_ref());
             let mut changed = json!(app);
@@ -273,8 +276,8 @@ impl OtherMachines {
 
     /// Changes the pods as `deploy` does, without sending anything.
     async fn adapt_pods(&self, mut pods: Vec<Value>) -> Result<Vec<Value>> {
-        if let Some(archives) = &self.archives {
-            let mut shipment = Shipment::preview(archives, None)?;
+        if let Some((archives, target)) = &self.masters {
+            let mut shipment = Shipment::preview(archives, target, None).await?;
             for pod in &mut pods {
                 shipment.adapt(pod, None).await?;
             }

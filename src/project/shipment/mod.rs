@@ -1,11 +1,13 @@
-//! Deploys to a cluster of several machines. The containers there find neither the images nor the files of this machine, so
+//! Deploys to nodes, one or many. Their containers find neither the images nor the files of this machine, so
 //! [`Shipment::adapt`] gives them to the masters, and changes the apps accordingly:
 //!
 //! - An image that no registry has gets a name that means exactly this content, such as `web:mesita-0123456789abcdef`.
 //! - A file or folder of the project becomes an archive, which the host path of the volume names.
 //!
 //! So each change of an image or a file is a change of the app. `prepare_secrets` puts the secrets of the project into
-//! the store of the cluster, which is encrypted. A single node that refuses host paths gets files and secrets in the same way.
+//! the store of the cluster, which is encrypted. `mounts` has the paths that stay in place.
+
+mod mounts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -14,8 +16,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mesita_agent::containerizer::pack_reproducibly;
-use mesita_api::archives::{SnapshotPath, pin_of};
+use mesita_api::archives::{SnapshotPath, pin_of, pinned_image};
 use mesita_api::docker::{repository, with_tag};
+use mesita_api::interfaces::archives::{DescribeImageRequest, Pull};
+use mesita_api::kept_container::compose_labels;
 use mesita_api::marathon::Parameter;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_client::cluster::target::Target;
@@ -23,26 +27,19 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::secret_value::value_of;
 use mesita_client::services::secrets::store;
 use mesita_client::{ClientError, ProgressDisplay, Reporter, Result};
-use mesita_compose::apps::{
-    HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
-};
+use mesita_compose::apps::{HostPathKind, shared_mount, take_secrets_from_store, unpublished_images};
 use mesita_compose::reader::Project;
+use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
-use mesita_images::archives::{ClusterArchives, archive_of, local_pin};
+use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pin};
 use serde_json::{Value, json};
 
+use self::mounts::{Delivery, Mount, Setting};
+use crate::cluster_search;
 use crate::local::project_state::ProjectState;
 
 /// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
 const MAX_MOUNT_BYTES: u64 = 100 << 20;
-
-/// Whether the containers of a cluster cannot mount the files of this machine in place, or must do without this machine one day.
-#[must_use]
-pub fn needs_shipment(archives: &ClusterArchives, project: Option<&Project>) -> bool {
-    archives.status.has_several_machines
-        || archives.status.refuses_host_paths
-        || project.is_some_and(returns_from_bucket)
-}
 
 /// Whether a backup of a project keeps the cluster in a bucket, which gets only what the masters have.
 fn returns_from_bucket(project: &Project) -> bool {
@@ -76,49 +73,62 @@ pub struct Shipment<'a> {
     pins: BTreeMap<String, Option<String>>,
     /// The images that the machines pull.
     pulled: BTreeSet<String>,
-    /// The images that run in the cluster. `None` until they are needed.
-    running_images: Option<BTreeSet<String>>,
+    /// The apps of the cluster, if the new ones come from a project.
+    deployed: Vec<DeployedApp>,
+    setting: Setting,
     /// What works differently than the user may expect.
     warnings: Vec<String>,
 }
 
 impl<'a> Shipment<'a> {
-    /// Sends what apps need to the masters.
+    /// Sends what apps need to the masters of `target`.
     ///
     /// # Errors
-    /// There is no state directory.
-    pub fn new(
+    /// There is no state directory, or the cluster does not answer.
+    pub async fn new(
         archives: &'a ClusterArchives,
+        target: &Target,
         project: Option<&'a Project>,
         reporter: &dyn Reporter,
     ) -> Result<Self> {
-        let display = Some(reporter.progress());
-        Ok(Self { display, ..Self::preview(archives, project)? })
+        let preview = Self::preview(archives, target, project).await?;
+        Ok(Self { display: Some(reporter.progress()), ..preview })
     }
 
     /// Finds out how the apps would look, without sending anything.
     ///
     /// # Errors
-    /// There is no state directory.
-    pub fn preview(archives: &'a ClusterArchives, project: Option<&'a Project>) -> Result<Self> {
-        let (mut folders, mut pins) = (Vec::new(), BTreeMap::new());
-        if let Some(project) = project {
-            // Configs that are no files of the user are in the state directory.
-            folders = vec![project.folder.clone(), ProjectState::mapping_options(project)?.state_directory];
-            pins = unpublished_images(project).into_iter().map(|image| (image, None)).collect();
-        }
-        let (engine, warnings) = (Engine::default(), Vec::new());
-        Ok(Self {
+    /// There is no state directory, or the cluster does not answer.
+    pub async fn preview(
+        archives: &'a ClusterArchives,
+        target: &Target,
+        project: Option<&'a Project>,
+    ) -> Result<Self> {
+        let setting = Setting {
+            is_on_only_node: !archives.status.has_several_machines && !cluster_search::is_remote(target),
+            allows_host_paths: !archives.status.refuses_host_paths,
+            returns_from_bucket: project.is_some_and(returns_from_bucket),
+        };
+        let mut shipment = Self {
             archives,
             project,
-            folders,
-            engine,
+            folders: Vec::new(),
+            engine: Engine::default(),
             display: None,
-            pins,
+            pins: BTreeMap::new(),
             pulled: BTreeSet::new(),
-            running_images: None,
-            warnings,
-        })
+            deployed: Vec::new(),
+            setting,
+            warnings: Vec::new(),
+        };
+        if let Some(project) = project {
+            // Configs that are no files of the user are in the state directory.
+            let state_directory = ProjectState::mapping_options(project)?.state_directory;
+            shipment.folders = vec![project.folder.clone(), state_directory];
+            shipment.pins = unpublished_images(project).into_iter().map(|image| (image, None)).collect();
+            shipment.deployed = archives.deployed_apps().await?;
+        }
+        Ok(shipment)
     }
 
     /// Ends the display of the progress. Returns what works differently than the user may expect.
@@ -173,10 +183,13 @@ impl<'a> Shipment<'a> {
 
     /// The name under which every machine has an image. `None` if the image comes from a registry.
     async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>> {
-        if !self.archives.status.has_several_machines && !self.project.is_some_and(returns_from_bucket) {
+        let name = with_tag(image);
+        if self.setting.is_on_only_node
+            && !self.setting.returns_from_bucket
+            && self.runs_unpinned(image).await
+        {
             return Ok(None);
         }
-        let name = with_tag(image);
         match self.pins.get(&name) {
             Some(Some(known)) => return Ok(Some(known.clone())),
             Some(None) => {}
@@ -203,23 +216,62 @@ impl<'a> Shipment<'a> {
         Ok(pinned)
     }
 
-    /// Whether the user built or loaded an image, so that other machines would look for it in a registry in vain.
+    /// The deployed apps of the project.
+    fn own_apps(&self) -> Vec<&DeployedApp> {
+        let name = self.project.map(|project| &project.name);
+        self.deployed.iter().filter(|app| app.labels.get(PROJECT) == name).collect()
+    }
+
+    /// Whether a service of the project has this very image of this engine under its own name. With a pinned name, it would
+    /// restart although nothing has changed.
+    async fn runs_unpinned(&self, image: &str) -> bool {
+        let name = with_tag(image);
+        let users = self.own_apps().into_iter().filter(|app| app.image().as_ref() == Some(&name));
+        let recorded: Vec<String> = users
+            .filter_map(|app| pinned_image(image, &app.container_label(compose_labels::IMAGE)?))
+            .collect();
+        // The later steps report an engine that does not answer.
+        !recorded.is_empty()
+            && local_pin(&self.engine, image)
+                .await
+                .is_ok_and(|own| own.is_some_and(|own| recorded.contains(&own)))
+    }
+
+    /// Has the cluster get the image that this machine has from a registry, unless the project runs it already. Otherwise a node
+    /// would start the older image that it has under the name, or stop a service and then fail to pull. Returns false if the
+    /// cluster cannot pull the image.
+    async fn is_pulled_by_cluster(&self, image: &str) -> Result<bool> {
+        if self.setting.is_on_only_node || self.display.is_none() || self.runs_unpinned(image).await {
+            return Ok(true);
+        }
+        let name = with_tag(image);
+        let is_update = self.own_apps().iter().any(|app| app.image().as_ref() == Some(&name));
+        let mut services = self.project.iter().flat_map(|project| project.services.values());
+        let service = services.find(|service| service.image.as_deref() == Some(image));
+        let request = DescribeImageRequest {
+            name: image.to_owned(),
+            platform: service.and_then(|service| service.platform.clone()),
+            pull: if is_update { Pull::Always } else { Pull::Missing },
+        };
+        self.archives.pull(&request).await
+    }
+
+    /// Whether the nodes would look for an image in a registry in vain, for example because the user built or loaded it.
     ///
     /// Another name for the same image would restart its services. So an image that runs keeps its name when its registry
     /// goes away or comes back.
     async fn is_only_here(&mut self, image: &str) -> Result<bool> {
-        let running = match &self.running_images {
-            Some(known) => known,
-            None => self.running_images.insert(self.archives.running_images().await?),
-        };
-        if local_pin(&self.engine, image).await.ok().flatten().is_some_and(|pinned| running.contains(&pinned))
-        {
+        let running = self.deployed.iter().filter(|app| app.tasks_running > 0);
+        let running: BTreeSet<String> = running.filter_map(DeployedApp::image).collect();
+        // Without an engine or without the image, this machine has nothing to send.
+        let Ok(Some(pinned)) = local_pin(&self.engine, image).await else { return Ok(false) };
+        if running.contains(&pinned) {
             return Ok(true);
         }
         let origin =
             async { origin_of(self.engine.client().await?, image, &RegistryLogins::of_user()).await };
         let problem = match origin.await {
-            Ok(ImageOrigin::Registry) => return Ok(false),
+            Ok(ImageOrigin::Registry) => return Ok(!self.is_pulled_by_cluster(image).await?),
             Ok(ImageOrigin::Local) => return Ok(true),
             Ok(ImageOrigin::Unknown(problem)) => problem,
             // The machines try to pull the image.
@@ -228,7 +280,12 @@ impl<'a> Shipment<'a> {
                 return Ok(false);
             }
         };
-        let runs = running.contains(&with_tag(image));
+        // An image that this machine has changed since the last deployment must reach the nodes.
+        let is_recorded = |app: &&DeployedApp| {
+            app.image() == Some(with_tag(image)) && app.container_label(compose_labels::IMAGE).is_some()
+        };
+        let has_changed = self.own_apps().iter().any(is_recorded) && !self.runs_unpinned(image).await;
+        let runs = running.contains(&with_tag(image)) && !has_changed;
         if runs {
             self.warnings.push(format!(
                 "the machines keep their own {image}, because its registry does not say whether the image of this machine is the same ({problem}); `mesita image load {image}` sends this one"
@@ -240,42 +297,76 @@ impl<'a> Shipment<'a> {
     async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<()> {
         let Some(path) = volume["hostPath"].as_str().map(PathBuf::from) else { return Ok(()) };
         let is_read_only = volume["mode"] == "RO";
-        let folders: Vec<&Path> = self.folders.iter().map(PathBuf::as_path).collect();
         let shown = path.display();
         let refused = |problem: &str, hint: &str| {
             Err(ClientError::usage(format!("{service} mounts {shown}, {problem}")).hint(hint))
         };
-        match shared_mount(&path, is_read_only, &folders, kind_of(&path)) {
-            // On a single node that allows host paths, the service may keep data there.
-            SharedMount::Copy if is_read_only || needs_shipment(self.archives, None) => {}
-            _ if !needs_shipment(self.archives, None) => {
-                self.warnings.push(format!("{service} mounts {shown} in place, so no backup has it"));
-                return Ok(());
+        match mounts::delivery(&self.describe(service, &path, is_read_only), self.setting) {
+            Delivery::Copy => {
+                volume["hostPath"] = json!(self.ship(&path).await?.to_string());
+                volume["mode"] = json!("RO");
+                if !is_read_only {
+                    self.warnings.push(format!(
+                        "{service} can only read {shown}, because each machine gets a copy; use a named volume for data that the service writes"
+                    ));
+                }
             }
-            // The refusal of the node names the setting that allows these.
-            _ if !self.archives.status.has_several_machines => return Ok(()),
-            SharedMount::Copy | SharedMount::OwnPath => {
+            Delivery::InPlace => {
+                if self.setting.returns_from_bucket {
+                    self.warnings.push(format!("{service} mounts {shown} in place, so no backup has it"));
+                }
+            }
+            Delivery::OwnPath => {
                 let machines = self.archives.status.machines.join(", ");
                 self.warnings.push(format!(
                     "{service} mounts {shown}, which is no file of the project: it must exist on every machine that may run {service} ({machines})"
                 ));
-                return Ok(());
             }
-            SharedMount::Missing => return refused("which does not exist", "create it, or remove the mount"),
-            SharedMount::WritesData => {
-                let problem = "which is empty, but each machine of this cluster would write other data";
+            Delivery::DeployedData(data) => {
+                self.warnings.push(format!(
+                    "{service} keeps its data in {} on its node, not in {shown}",
+                    data.display()
+                ));
+                volume["hostPath"] = json!(data);
+            }
+            Delivery::Ambiguous(data) => {
+                let data = data.display();
+                let problem = format!(
+                    "but the deployed service can write to {data} on its node, which a copy would hide"
+                );
+                let hint = format!(
+                    "add `:ro` to send the files of this machine; to keep those of the node, deploy from a checkout in which that folder is empty, or move {data} into a named volume"
+                );
+                return refused(&problem, &hint);
+            }
+            Delivery::Missing => return refused("which does not exist", "create it, or remove the mount"),
+            Delivery::WritesData => {
+                let problem = "which is empty, and a folder of this machine keeps no data for a node";
                 return refused(problem, "use a named volume, such as data:/path, for data of the service");
             }
         }
-        let snapshot = self.ship(&path).await?;
-        if !is_read_only {
-            self.warnings.push(format!(
-                "{service} can only read {shown}, because each machine gets a copy; use a named volume for data that the service writes"
-            ));
-        }
-        volume["hostPath"] = json!(snapshot.to_string());
-        volume["mode"] = json!("RO");
         Ok(())
+    }
+
+    /// What this machine and the cluster know of a path that a service mounts.
+    fn describe<'p>(&self, service: &str, path: &'p Path, is_read_only: bool) -> Mount<'p> {
+        let folders: Vec<&Path> = self.folders.iter().map(PathBuf::as_path).collect();
+        let kind = kind_of(path);
+        let services = self.project.iter().flat_map(|project| project.services.values());
+        let mut writable = services.flat_map(|service| &service.mounts).filter(|mount| !mount.is_read_only);
+        let is_written = writable.any(
+            |mount| matches!(&mount.source, MountSource::Bind(bind) if mounts::overlap(&bind.path, path)),
+        );
+        let relative = self.project.and_then(|project| path.strip_prefix(&project.folder).ok());
+        Mount {
+            path,
+            shared: shared_mount(path, is_read_only, &folders, kind),
+            is_file: path.is_file(),
+            is_empty: kind == HostPathKind::EmptyFolder,
+            is_written: is_written || !is_read_only,
+            deployed: relative
+                .and_then(|relative| mounts::deployed_path(&self.own_apps(), service, relative)),
+        }
     }
 
     /// Turns a file or folder into an archive, and gives it to the masters.

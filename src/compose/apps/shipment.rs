@@ -1,5 +1,5 @@
-//! What changes for a project whose services run on several machines. On another machine, a container finds neither the
-//! files nor the images of this one. So the masters of the cluster keep copies of them for all machines.
+//! What changes for a project whose services run on nodes. There, a container finds neither the files nor the images of this
+//! machine. So the masters of the cluster keep copies of them for all machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
