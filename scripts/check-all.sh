@@ -8,6 +8,7 @@
 #   MESITA_BIN      the program for the checks that need `mesita` (default: they build the release)
 #   MESITA_CASES    a directory of further cases; its `run.sh FOLDER` checks each of its folders, except `lib`
 #   MESITA_ENGINES  further Docker engines, as addresses with spaces between them
+#   MESITA_DOCKERD_PATH  the directory with `dockerd` 25 or newer and its `containerd`
 # shellcheck disable=SC2016 # The shell of each check expands its variables.
 set -euo pipefail
 # Relative paths start at the caller's directory.
@@ -45,6 +46,7 @@ check leaks '' 'MESITA_CLUSTERS=500 cargo test --locked --test leaks'
 check kills 'root docker' "MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 $e2e --nocapture kills::"
 check mixed 'root docker' 'previous=$(scripts/previous.sh); MESITA_PREVIOUS=$previous MESITA_REQUIRE_PREVIOUS=1 '"$e2e mixed::"
 check engines 'root variable=MESITA_ENGINES' 'for engine in $MESITA_ENGINES; do DOCKER_HOST=$engine '"$e2e ownership:: addresses:: kept_containers:: compose_commands:: project_commands::; done"
+check one-server-containerd 'root variable=MESITA_DOCKERD_PATH' 'PATH=$MESITA_DOCKERD_PATH:$PATH MESITA_CONTAINERD_STORE=1 '"$e2e one_server::"
 check chaos 'root ip nft' scripts/chaos.sh
 
 # The program on one machine.
@@ -76,6 +78,7 @@ for previous in cb493cc1 50f317f; do
     check "upgrade-laptop-$previous" "$hosts image=busybox" "scripts/upgrade-laptop.sh $previous"
 done
 check tutorial "$hosts openssl pebble weed image=patroni:3" scripts/tutorial.sh
+check tutorial-one-server "$hosts openssl pebble weed ssh sshd image=postgres:15 image=python:3.11" 'scripts/tutorial.sh one-server'
 check server "$packaging root ip debootstrap qemu-system-x86_64 qemu-img ssh psql curl jq image=postgres:15 image=busybox" \
     "scripts/release.sh $results/packages; scripts/server.sh $results/packages"
 

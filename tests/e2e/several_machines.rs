@@ -31,7 +31,7 @@ impl OtherEngine {
 
     /// Starts an engine with the settings of this machine's own one, but without images. `network` is a command that runs
     /// the engine in another network. `None` if the test is skipped.
-    fn start_in(network: &[&str]) -> Option<Self> {
+    pub(crate) fn start_in(network: &[&str]) -> Option<Self> {
         if !(is_root() && Need::SecondEngine.check_programs(&["dockerd"])) {
             return None;
         }
@@ -43,13 +43,17 @@ impl OtherEngine {
             ("data-root", json!(path("data"))),
             ("exec-root", json!(path("exec"))),
             ("pidfile", json!(path("pid"))),
-            ("hosts", json!([address(folder.path())])),
+            ("hosts", json!([format!("unix://{}", path("socket").display())])),
             // The containers of the tests need no way to other machines, and no firewall.
             ("bridge", json!("none")),
             ("iptables", json!(false)),
             ("log-level", json!("info")),
         ] {
             settings[key] = value;
+        }
+        if std::env::var_os("MESITA_CONTAINERD_STORE").is_some() {
+            settings["features"] = json!({ "containerd-snapshotter": true });
+            settings.as_object_mut().expect("settings").remove("storage-driver");
         }
         fs::write(path("settings.json"), settings.to_string()).expect("written");
         let log = path("log");
@@ -77,17 +81,17 @@ impl OtherEngine {
         self.folder.path().join("socket")
     }
 
+    /// Its address, for DOCKER_HOST.
+    pub(crate) fn address(&self) -> String {
+        format!("unix://{}", self.socket().display())
+    }
+
     /// The number of its volumes.
     fn volumes(&self) -> usize {
         let (_, found) = request_at(&self.socket(), "GET", "/volumes", b"");
         let found: Value = serde_json::from_slice(&found).expect("JSON");
         found["Volumes"].as_array().map_or(0, Vec::len)
     }
-}
-
-/// The address of the engine in a folder, for DOCKER_HOST.
-fn address(folder: &Path) -> String {
-    format!("unix://{}", folder.join("socket").display())
 }
 
 impl Drop for OtherEngine {
@@ -103,7 +107,7 @@ impl Drop for OtherEngine {
 }
 
 /// The complete archives on the disk of a node.
-fn archives(data: &Path) -> BTreeSet<String> {
+pub(crate) fn archives(data: &Path) -> BTreeSet<String> {
     let entries = fs::read_dir(data.join("archives")).expect("a directory").flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.filter(|name| !name.ends_with(".part")).collect()
@@ -139,7 +143,7 @@ fn an_image_without_a_registry_and_a_mounted_file_reach_every_machine() {
     let second = Node::start(&path("second"), &join);
     let join = ["--join", &peer, "--token-file", &for_agents, "--roles", "agent"];
     let mut third = command(&path("third"), &join);
-    let third = Node::of(&path("third"), third.env("DOCKER_HOST", address(other.folder.path())));
+    let third = Node::of(&path("third"), third.env("DOCKER_HOST", other.address()));
 
     // `down` removes the volumes of all projects with this name.
     let project = path(&format!("shop-{}", std::process::id()));
@@ -220,7 +224,7 @@ impl Cluster {
     pub(crate) fn node(&self, number: usize, data: &Path, arguments: &[&str]) -> Node {
         let mut command = command(data, arguments);
         command.args(["--name", &format!("node-{number}")]);
-        command.env("DOCKER_HOST", address(self.engines[number].folder.path()));
+        command.env("DOCKER_HOST", self.engines[number].address());
         command.env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "5s");
         Node::of(data, &mut self.machines.all[number].node(&command))
     }
@@ -239,7 +243,7 @@ impl Cluster {
         command.env("MESITA_ADDR", self.nodes[number].master());
         // Other commands take the image from the engine of the tests.
         if arguments.first() == Some(&"down") {
-            command.env("DOCKER_HOST", address(self.engines[number].folder.path()));
+            command.env("DOCKER_HOST", self.engines[number].address());
         }
         let output = output_of(&mut self.machines.all[number].on_machine(&command));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -258,10 +262,12 @@ fn main() {
 }
 "#;
 
-/// Builds the program `echo` in a folder. It needs no library.
-fn build_echo(folder: &Path) {
-    fs::write(folder.join("echo.rs"), ECHO).expect("written");
-    let options = ["--edition", "2024", "-C", "target-feature=+crt-static", "-o", "echo", "echo.rs"];
+/// Builds a program in a folder. It needs no library.
+pub(crate) fn build_program(folder: &Path, name: &str, source: &str) {
+    let file = format!("{name}.rs");
+    fs::write(folder.join(&file), source).expect("written");
+    let options =
+        ["--edition", "2024", "-C", "target-feature=+crt-static", "-C", "strip=symbols", "-o", name, &file];
     let built = Command::new("rustc").args(options).current_dir(folder).output().expect("rustc runs");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
 }
@@ -281,7 +287,7 @@ fn every_machine_leads_a_published_port_to_its_service() {
     let Some(mut cluster) = Cluster::start() else { return };
     let project = cluster.folder.path().join("shop");
     fs::create_dir(&project).expect("made");
-    build_echo(&project);
+    build_program(&project, "echo", ECHO);
     // Each machine has room for one instance, which serves a page, sends back datagrams, and runs another command.
     let service = |name: &str, ports: Value, command: &str| {
         let serve = format!("echo {name} > /www/index.html; cat /www/index.html; httpd -p 8000 -h /www");

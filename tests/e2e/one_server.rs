@@ -1,0 +1,369 @@
+//! A team with a laptop and one server. The laptop has an engine, a home and a checkout of its own.
+//!
+//! With `MESITA_CONTAINERD_STORE=1`, both engines use the containerd image store, which needs `dockerd` 25 or newer on the `PATH`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::docker_engine::request_at;
+use crate::harness::busybox::busybox;
+use crate::machines::Machines;
+use crate::nodes::{Node, command};
+use crate::several_machines::{OtherEngine, archives, build_program};
+use crate::support::{DEADLINE, TOKEN, output_of, program, wait_for};
+
+/// `web` answers with its version, or with an error if that is `broken`. `front` resolves the name in `/upstream` once, as nginx
+/// does, and passes each request on.
+const SHOP: &str = r#"
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream, ToSocketAddrs};
+
+fn main() {
+    let is_front = std::env::args().nth(1).unwrap() == "front";
+    let text = std::fs::read_to_string(if is_front { "/upstream" } else { "/version" }).unwrap();
+    let upstream = is_front.then(|| text.to_socket_addrs().unwrap().next().unwrap());
+    // A real server needs a while, too.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    for mut client in TcpListener::bind("0.0.0.0:80").unwrap().incoming().flatten() {
+        let text = text.clone();
+        std::thread::spawn(move || {
+            let mut request = [0; 4096];
+            let length = client.read(&mut request)?;
+            let Some(upstream) = upstream else {
+                let status = if text == "broken" { 500 } else { 200 };
+                let answer = format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{text}", text.len());
+                return client.write_all(answer.as_bytes());
+            };
+            let mut server = TcpStream::connect(upstream)?;
+            server.write_all(&request[..length])?;
+            std::io::copy(&mut server, &mut client).map(drop)
+        });
+    }
+}
+"#;
+
+/// The ports of the server: the ingress, the published port of `web`, and that of `front`. The server has a network of its own.
+const INGRESS: u16 = 80;
+const PUBLISHED: u16 = 8080;
+const FRONT: u16 = 8081;
+/// Pause between two requests of a client.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The fields are dropped in this order.
+struct Team {
+    node: Node,
+    server_engine: OtherEngine,
+    laptop_engine: OtherEngine,
+    /// The server, and the laptop.
+    machines: Machines,
+    folder: TempDir,
+    address: String,
+}
+
+impl Team {
+    /// `None` if the test is skipped.
+    fn start() -> Option<Self> {
+        let busybox = busybox()?;
+        let machines = Machines::create(2)?;
+        let [server_engine, laptop_engine] = [0, 1].map(|number| {
+            let [program, network] = machines.all[number].enter();
+            OtherEngine::start_in(&[&program, &network])
+        });
+        let server_engine = server_engine?;
+        let folder = tempfile::tempdir().expect("a directory");
+        let node = start_node(&machines, &server_engine, folder.path(), &["--bootstrap"]);
+        let mut asking = program();
+        asking.args(["context", "authority", "--addr", &node.master()]).env("MESITA_TOKEN", TOKEN);
+        let authority = output_of(&mut machines.all[0].on_machine(&asking)).stdout;
+        let address = format!(
+            "https://{}:5443#{}",
+            machines.all[0].address,
+            String::from_utf8_lossy(&authority).trim()
+        );
+        let mut team = Self { node, server_engine, laptop_engine: laptop_engine?, machines, folder, address };
+        team.make_checkout(&busybox);
+        team.create_token();
+        Some(team)
+    }
+
+    fn checkout(&self) -> PathBuf {
+        self.folder.path().join("shop")
+    }
+
+    fn make_checkout(&self, busybox: &Path) {
+        let checkout = self.checkout();
+        fs::create_dir(&checkout).expect("made");
+        build_program(&checkout, "shop", SHOP);
+        fs::copy(busybox, checkout.join("busybox")).expect("copied");
+        let dockerfile = "FROM scratch AS base\nCOPY busybox shop /\nFROM base\nCOPY version /\n";
+        fs::write(checkout.join("Dockerfile"), dockerfile).expect("written");
+        fs::write(checkout.join("upstream"), "web:80").expect("written");
+    }
+
+    fn create_token(&mut self) {
+        let mut creating = program();
+        creating.args([
+            "cluster",
+            "token",
+            "create",
+            "ci",
+            "--project",
+            "shop",
+            "--addr",
+            &self.node.master(),
+        ]);
+        let created = output_of(&mut self.machines.all[0].on_machine(creating.env("MESITA_TOKEN", TOKEN)));
+        assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+        fs::write(self.folder.path().join("token"), created.stdout.trim_ascii()).expect("written");
+    }
+
+    /// Saves a version of the shop. `web` has further keys of that service.
+    fn save(&self, version: &str, web: &Value) {
+        let service = |more: Value| {
+            let mut service =
+                json!({ "build": { "context": ".", "target": "base" }, "stop_grace_period": "2s" });
+            for (key, value) in more.as_object().expect("keys") {
+                service[key] = value.clone();
+            }
+            service
+        };
+        let test = ["CMD", "/busybox", "wget", "-qO", "/dev/null", "http://127.0.0.1"];
+        let healthcheck = json!({ "test": test, "interval": "500ms", "timeout": "20s", "retries": 10 });
+        let mut services = json!({
+            "db": service(json!({ "command": ["/busybox", "sleep", "1000"], "volumes": ["data:/data"] })),
+            "web": service(json!({ "build": ".", "command": ["/shop", "web"], "healthcheck": healthcheck })),
+            "front": service(json!({
+                "command": ["/shop", "front"], "depends_on": ["web"],
+                "ports": [format!("{FRONT}:80")], "volumes": ["./upstream:/upstream:ro"],
+            })),
+        });
+        for (key, value) in web.as_object().expect("keys") {
+            services["web"][key] = value.clone();
+        }
+        let file = json!({ "services": services, "volumes": { "data": {} } });
+        fs::write(self.checkout().join("compose.yaml"), file.to_string()).expect("written");
+        fs::write(self.checkout().join("version"), version).expect("written");
+    }
+
+    /// Runs a command on the laptop. Returns what it says, as an error if it fails.
+    fn run(&self, arguments: &[&str]) -> Result<String, String> {
+        let home = self.folder.path().join("home");
+        let token = fs::read_to_string(self.folder.path().join("token")).expect("a token");
+        let mut command = program();
+        command.args(arguments).current_dir(self.checkout()).env("HOME", &home).env("XDG_STATE_HOME", &home);
+        command.env("MESITA_ADDR", &self.address).env("MESITA_TOKEN", token);
+        command.env("DOCKER_HOST", self.laptop_engine.address());
+        let output = output_of(&mut self.machines.all[1].on_machine(&command));
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    }
+
+    fn deploy(&self, version: &str, web: &Value) -> String {
+        self.save(version, web);
+        self.run(&["deploy", "--build"]).expect("deployed")
+    }
+
+    /// The version that a port of the server answers with, for a client on the laptop.
+    fn version_at(&self, port: u16) -> Result<String, String> {
+        let answer = self.machines.all[1].inside(|| {
+            let mut stream = TcpStream::connect((self.machines.all[0].address.as_str(), port))?;
+            stream.set_read_timeout(Some(DEADLINE))?;
+            stream.write_all(b"GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n")?;
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).map(|_| answer)
+        });
+        let answer = answer.map_err(|error| error.to_string())?;
+        match answer.split_once("\r\n\r\n") {
+            Some((head, version)) if head.starts_with("HTTP/1.1 200") => Ok(version.to_owned()),
+            _ => Err(answer),
+        }
+    }
+
+    fn wait_for_version(&self, port: u16, version: &str) {
+        wait_for(&format!("version {version} at port {port}"), || {
+            self.version_at(port).ok().filter(|found| found == version)
+        });
+    }
+
+    /// Runs `work` while clients ask these ports. Each answer must be one of the versions that `work` permits at the time.
+    fn under_load(&self, ports: &[u16], first: &str, work: impl FnOnce(&dyn Fn(&[&str]))) {
+        ports.iter().for_each(|port| self.wait_for_version(*port, first));
+        let permitted = Mutex::new(BTreeSet::from([first.to_owned()]));
+        let permitted_now = || permitted.lock().expect("no panic").clone();
+        let is_over = AtomicBool::new(false);
+        let answers = AtomicUsize::new(0);
+        let failures = Mutex::new(Vec::new());
+        let client = |port: u16| {
+            while !is_over.load(Ordering::Relaxed) {
+                let before = permitted_now();
+                let answer = self.version_at(port);
+                let versions = &before | &permitted_now();
+                if !answer.as_ref().is_ok_and(|version| versions.contains(version)) {
+                    failures.lock().expect("no panic").push(format!("port {port}, {versions:?}: {answer:?}"));
+                }
+                answers.fetch_add(1, Ordering::Relaxed);
+                std::thread::sleep(REQUEST_INTERVAL);
+            }
+        };
+        std::thread::scope(|scope| {
+            let _end = SetOnDrop(&is_over);
+            for port in ports {
+                scope.spawn(|| client(*port));
+            }
+            work(&|versions| {
+                *permitted.lock().expect("no panic") = versions.iter().map(ToString::to_string).collect()
+            });
+        });
+        assert_eq!(failures.into_inner().expect("no panic"), [""; 0]);
+        assert!(answers.into_inner() > ports.len());
+    }
+
+    /// `docker image prune -af` on the server.
+    fn prune_images(&self) {
+        let all = "%7B%22dangling%22:%5B%22false%22%5D%7D";
+        let (status, _) =
+            request_at(&self.server_engine.socket(), "POST", &format!("/images/prune?filters={all}"), b"");
+        assert_eq!(status, 200);
+    }
+
+    fn server_list(&self, path: &str) -> Vec<Value> {
+        serde_json::from_slice(&request_at(&self.server_engine.socket(), "GET", path, b"").1).expect("a list")
+    }
+}
+
+impl Drop for Team {
+    fn drop(&mut self) {
+        // Containers would delay the end of their engine.
+        if let Err(said) = self.run(&["down"]) {
+            assert!(std::thread::panicking(), "{said}");
+        }
+    }
+}
+
+/// Ends the clients also if the test panics.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+fn start_node(machines: &Machines, engine: &OtherEngine, folder: &Path, arguments: &[&str]) -> Node {
+    let data = folder.join("node");
+    let mut node: Command = command(&data, arguments);
+    // A node that allows some host paths must get copies of the laptop's files, too.
+    node.args(["--tls-addr", "0.0.0.0:5443", "--docker-host-paths"]).arg(folder.join("allowed"));
+    node.env("DOCKER_HOST", engine.address());
+    fs::create_dir_all(folder.join("allowed")).expect("made");
+    Node::of(&data, &mut machines.all[0].node(&node))
+}
+
+fn on_all_paths() -> Value {
+    json!({
+        "ports": [format!("{PUBLISHED}:80")],
+        "x-mesita": { "ingress": "shop.test" },
+        "deploy": { "update_config": { "order": "start-first" } },
+    })
+}
+
+#[test]
+fn ten_builds_and_their_rollbacks_lose_no_request() {
+    let Some(team) = Team::start() else { return };
+    let web = on_all_paths();
+    team.deploy("1", &web);
+    let of_first = archives(&team.node.data);
+    team.under_load(&[INGRESS, PUBLISHED, FRONT], "1", |permit| {
+        let mut running = "1";
+        for version in ["2", "3", "4", "broken", "6", "7", "8", "9", "10"] {
+            if version == "broken" {
+                team.save(version, &web);
+                let said = team.run(&["deploy", "--build", "--rollback"]).expect_err("it is broken");
+                assert!(said.contains("runs as after release 4"), "{said}");
+                continue;
+            }
+            permit(&[running, version]);
+            let said = team.deploy(version, &web);
+            assert!(!said.contains("stops before"), "{said}");
+            permit(&[version]);
+            running = version;
+        }
+        for (arguments, release, version) in [(&["rollback"][..], 10, "9"), (&["rollback", "7"], 7, "6")] {
+            team.prune_images();
+            permit(&[running, version]);
+            let said = team.run(arguments).expect("rolled back");
+            assert!(said.contains(&format!("has returned to release {release}")), "{said}");
+            permit(&[version]);
+            running = version;
+        }
+
+        // The releases 4 to 13 have seven images of web. The others share one image, and front has a file.
+        wait_for("the end of the first images", || (archives(&team.node.data).len() == 9).then_some(()));
+        assert_eq!((&archives(&team.node.data) & &of_first).len(), 2);
+        let images = team.server_list("/images/json");
+        assert!(images.len() <= 4, "{images:?}");
+
+        team.prune_images();
+        for lost in &archives(&team.node.data) - &of_first {
+            fs::remove_file(team.node.data.join("archives").join(lost)).expect("removed");
+        }
+        let said = team.run(&["rollback", "4"]).expect_err("its image is gone");
+        assert!(
+            said.contains("nothing was changed") && said.contains("web: no master has its copy"),
+            "{said}"
+        );
+    });
+}
+
+#[test]
+fn a_running_service_changes_over_to_updates_without_a_gap() {
+    let Some(mut team) = Team::start() else { return };
+    let direct = json!({ "ports": [format!("{PUBLISHED}:80")] });
+    team.deploy("1", &direct);
+    team.wait_for_version(FRONT, "1");
+    let front = |team: &Team| {
+        let containers = team.server_list("/containers/json");
+        containers.into_iter().find(|one| one["Names"][0] == "/shop-front-1").expect("it runs")["Id"].clone()
+    };
+    let first_front = front(&team);
+    let with_variable = json!({ "ports": direct["ports"], "environment": { "A": "b" } });
+    team.save("1", &with_variable);
+    for arguments in [["plan"], ["deploy"]] {
+        let said = team.run(&arguments).expect("it succeeds");
+        assert!(said.contains("web stops before its new instance starts: both need the port 8080"), "{said}");
+    }
+
+    // front has resolved web to a container, and the engine holds the port for that one.
+    let replicas = json!({ "ports": direct["ports"], "deploy": { "replicas": 2 } });
+    assert!(team.deploy("2", &replicas).contains("this time only"));
+    team.wait_for_version(FRONT, "2");
+    team.node.kill();
+    let again = start_node(&team.machines, &team.server_engine, team.folder.path(), &[]);
+    // Dropping the old node would end its tasks.
+    std::mem::forget(std::mem::replace(&mut team.node, again));
+    wait_for("the node", || team.run(&["deploy"]).ok());
+    team.under_load(&[PUBLISHED, FRONT], "2", |permit| {
+        for versions in [["2", "3"], ["3", "4"]] {
+            permit(&versions);
+            team.deploy(versions[1], &replicas);
+            permit(&versions[1..]);
+        }
+    });
+    assert_eq!(front(&team), first_front);
+
+    // The node itself listens at this port.
+    team.save("5", &json!({ "ports": ["5443:80"], "deploy": { "replicas": 2 } }));
+    let said = team.run(&["deploy", "--build"]).expect_err("the port is taken");
+    assert!(said.contains("the host port 0.0.0.0:5443 is taken"), "{said}");
+    assert_eq!(team.version_at(FRONT).as_deref(), Ok("4"));
+}
