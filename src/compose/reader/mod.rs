@@ -149,7 +149,8 @@ pub fn locate(request: &Request, files: &dyn Files) -> Option<ProjectPlace> {
 /// A file cannot be read or is not valid. The result has all problems, in the order of the files.
 pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>> {
     let diagnostics = Diagnostics::default();
-    let texts = Texts::new(files, &request.current_directory);
+    let mut texts = Texts::new(files, &request.current_directory);
+    texts.skips_service_pipes = request.creates_no_containers;
     let merged = merge_files(request, &Assembler::new(&texts, &diagnostics));
     let project = merged.as_ref().and_then(|merged| {
         let services =

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     const COMPOSE: &str = "services:
-  web: {image: a, secrets: [{source: key, uid: '7'}], configs: [site]}
+  web: {image: a, secrets: [{source: key, uid: '7'}], configs: [site], env_file: web.pipe}
   db: {image: a, secrets: [other]}
 secrets: {key: {file: key.pipe}, other: {file: silent.pipe}}
 configs: {site: {file: site.pipe}}";
@@ -62,6 +62,7 @@ configs: {site: {file: site.pipe}}";
         fn read_text(&self, path: &Path) -> Result<String, FileError> {
             match path.file_name().and_then(|name| name.to_str()) {
                 Some("compose.yaml") => Ok(COMPOSE.to_owned()),
+                Some("web.pipe") => Ok("A=1".to_owned()),
                 Some("key.pipe" | "site.pipe") => Ok("piped".to_owned()),
                 _ => Err(FileError::Unreadable("no writer".to_owned())),
             }
@@ -90,8 +91,11 @@ configs: {site: {file: site.pipe}}";
         assert_eq!(web.project.secrets["key"].content, piped);
         assert_eq!(web.project.configs["site"].content, piped);
         assert_eq!(web.warnings, [], "a written file can have an owner");
+        assert!(web.project.services["web"].process.environment.contains_key("A"));
 
-        loaded(Request { creates_no_containers: true, ..Request::default() }, false).expect("none is read");
+        let listed =
+            loaded(Request { creates_no_containers: true, ..Request::default() }, false).expect("valid");
+        assert_eq!(listed.files, [Path::new("/shop/compose.yaml")], "no pipe is read");
         let problem = loaded(Request::default(), false).expect_err("db needs its secret");
         assert!(problem.contains("silent.pipe") && problem.contains("no writer"), "{problem}");
     }

@@ -41,12 +41,14 @@ pub(super) struct Texts<'a> {
     pub(super) files: &'a dyn Files,
     /// The current directory.
     pub(super) current: &'a Path,
+    /// Whether the pipes in `env_file` and `label_file` stay unread. Only containers need them, and they may have no writer.
+    pub(super) skips_service_pipes: bool,
     read: RefCell<BTreeMap<PathBuf, Result<Arc<str>, FileError>>>,
 }
 
 impl<'a> Texts<'a> {
     pub(super) fn new(files: &'a dyn Files, current: &'a Path) -> Self {
-        Self { files, current, read: RefCell::default() }
+        Self { files, current, skips_service_pipes: false, read: RefCell::default() }
     }
 
     pub(super) fn read(&self, path: &Path) -> Result<Arc<str>, FileError> {

@@ -113,6 +113,9 @@ fn read_env_file(
     };
     let (Some(path), Some(texts)) = (path, texts) else { return };
     let path = entry.node.at.path(&path);
+    if texts.skips_service_pipes && texts.files.is_pipe(&path) {
+        return;
+    }
     let text = match texts.read(&path) {
         Ok(text) => text,
         Err(FileError::Missing) if !is_required => return,
