@@ -34,7 +34,7 @@ use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
 use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pin};
 use serde_json::{Value, json};
 
-use self::mounts::{Delivery, Mount, Setting};
+use self::mounts::{Delivery, DeploySetting, Mount};
 use crate::cluster_search;
 use crate::local::project_state::ProjectState;
 
@@ -75,7 +75,7 @@ pub struct Shipment<'a> {
     pulled: BTreeSet<String>,
     /// The apps of the cluster, if the new ones come from a project.
     deployed: Vec<DeployedApp>,
-    setting: Setting,
+    setting: DeploySetting,
     /// What works differently than the user may expect.
     warnings: Vec<String>,
 }
@@ -104,7 +104,7 @@ impl<'a> Shipment<'a> {
         target: &Target,
         project: Option<&'a Project>,
     ) -> Result<Self> {
-        let setting = Setting {
+        let setting = DeploySetting {
             is_on_only_node: !archives.status.has_several_machines && !cluster_search::is_remote(target),
             allows_host_paths: !archives.status.refuses_host_paths,
             returns_from_bucket: project.is_some_and(returns_from_bucket),
@@ -303,7 +303,16 @@ impl<'a> Shipment<'a> {
         };
         match mounts::delivery(&self.describe(service, &path, is_read_only), self.setting) {
             Delivery::Copy => {
-                volume["hostPath"] = json!(self.ship(&path).await?.to_string());
+                let packed = match pack(&path) {
+                    Ok(packed) => packed,
+                    Err(error) if self.setting.is_on_only_node && self.setting.allows_host_paths => {
+                        let problem = pack_error(&path, &error).message;
+                        self.warnings.push(format!("{service} mounts {shown} in place: {problem}"));
+                        return Ok(());
+                    }
+                    Err(error) => return Err(pack_error(&path, &error)),
+                };
+                volume["hostPath"] = json!(self.ship(packed).await?.to_string());
                 volume["mode"] = json!("RO");
                 if !is_read_only {
                     self.warnings.push(format!(
@@ -369,20 +378,8 @@ impl<'a> Shipment<'a> {
         }
     }
 
-    /// Turns a file or folder into an archive, and gives it to the masters.
-    async fn ship(&mut self, path: &Path) -> Result<SnapshotPath> {
-        let (mut file, name) = pack(path).map_err(|error| match error.kind() {
-            io::ErrorKind::FileTooLarge => {
-                let problem = format!(
-                    "{} has more than {} MiB, which is too much to copy to each machine",
-                    path.display(),
-                    MAX_MOUNT_BYTES >> 20
-                );
-                ClientError::usage(problem)
-                    .hint("copy it into the image with a Dockerfile, or mount only what the service needs")
-            }
-            _ => ClientError::new(format!("{} cannot be copied: {error}", path.display())),
-        })?;
+    /// Gives the masters an archive from [`pack`].
+    async fn ship(&mut self, (mut file, name): (File, String)) -> Result<SnapshotPath> {
         let archive = archive_of(&mut file)?;
         if let Some(display) = &mut self.display {
             let mut show = |_: u64| display.set(&name, "sending to the cluster");
@@ -390,6 +387,18 @@ impl<'a> Shipment<'a> {
         }
         Ok(SnapshotPath { archive, name })
     }
+}
+
+fn pack_error(path: &Path, error: &io::Error) -> ClientError {
+    let path = path.display();
+    if error.kind() != io::ErrorKind::FileTooLarge {
+        return ClientError::new(format!("{path} cannot be copied: {error}"));
+    }
+    let mebibytes = MAX_MOUNT_BYTES >> 20;
+    ClientError::usage(format!(
+        "{path} has more than {mebibytes} MiB, which is too much to copy to each machine"
+    ))
+    .hint("copy it into the image with a Dockerfile, or mount only what the service needs")
 }
 
 /// What an app shares with another service on its machine, and that service.

@@ -16,7 +16,7 @@ use mesita_images::archives::DeployedApp;
 
 /// Where a command runs, and what the cluster permits.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Setting {
+pub(super) struct DeploySetting {
     /// The command runs on the machine of the cluster's only node.
     pub(super) is_on_only_node: bool,
     /// The node lets containers mount some paths of its machine.
@@ -68,7 +68,7 @@ pub(super) enum Delivery {
     WritesData,
 }
 
-pub(super) fn delivery(mount: &Mount<'_>, setting: Setting) -> Delivery {
+pub(super) fn delivery(mount: &Mount<'_>, setting: DeploySetting) -> Delivery {
     let is_copyable = mount.shared == SharedMount::Copy;
     if setting.is_on_only_node {
         let was_in_place = mount.deployed.as_ref().is_some_and(|deployed| deployed.path == mount.path);
@@ -122,11 +122,11 @@ mod tests {
 
     use super::*;
 
-    const ON_NODE: Setting =
-        Setting { is_on_only_node: true, allows_host_paths: true, returns_from_bucket: false };
-    const ELSEWHERE: Setting = Setting { is_on_only_node: false, ..ON_NODE };
-    const REFUSING: Setting = Setting { allows_host_paths: false, ..ON_NODE };
-    const WITH_BUCKET: Setting = Setting { returns_from_bucket: true, ..ON_NODE };
+    const ON_NODE: DeploySetting =
+        DeploySetting { is_on_only_node: true, allows_host_paths: true, returns_from_bucket: false };
+    const ELSEWHERE: DeploySetting = DeploySetting { is_on_only_node: false, ..ON_NODE };
+    const REFUSING: DeploySetting = DeploySetting { allows_host_paths: false, ..ON_NODE };
+    const WITH_BUCKET: DeploySetting = DeploySetting { returns_from_bucket: true, ..ON_NODE };
 
     fn mount(shared: SharedMount, is_written: bool) -> Mount<'static> {
         Mount {
