@@ -138,7 +138,8 @@ mod tests {
     #[test]
     fn a_named_pipe_gives_its_content_again_under_each_of_its_paths() {
         let folder = tempfile::tempdir().expect("a directory");
-        let (pipe, link) = (named_pipe(folder.path()), folder.path().join("link"));
+        let pipe = named_pipe(folder.path());
+        let link = folder.path().join("link");
         std::os::unix::fs::symlink(&pipe, &link).expect("a link");
         thread::scope(|scope| {
             scope.spawn(|| fs::write(&pipe, "A=1").expect("written"));

@@ -100,7 +100,8 @@ impl ReleaseDraft<'_> {
 
     /// The apps that an earlier release has removed, and whose last instances have data that a service now gets.
     pub(super) fn ending_data_users(&self) -> Vec<String> {
-        let (services, group) = (self.changing_services(), project_group(self.project));
+        let services = self.changing_services();
+        let group = project_group(self.project);
         let has_data = |status: InstanceView<'_>| {
             let old = status.app.filter(|_| !status.is_over);
             old.is_some_and(|old| services.iter().any(|new| contested_data(old, new).is_some()))
@@ -164,7 +165,8 @@ impl ReleaseDraft<'_> {
     }
 
     fn wait_in_words(&self, wait: &Wait) -> String {
-        let (service, other) = (self.name(&wait.service), self.name(&wait.other));
+        let service = self.name(&wait.service);
+        let other = self.name(&wait.other);
         match &wait.cause {
             WaitCause::Dependency => format!("{service} depends on {other}"),
             WaitCause::Port(port) => format!("{service} needs port {port} of the running {other}"),
@@ -221,7 +223,8 @@ impl View {
     /// The waits for ports among those services of a release that lack instances, and neither start nor end one.
     fn port_waits(&self, release: &OpenRelease) -> Vec<Wait> {
         let is_stalled = |app: &&AppSpec| {
-            let (id, config_ns) = (app.id(), self.config_ns(app.id()));
+            let id = app.id();
+            let config_ns = self.config_ns(app.id());
             let is_busy = |status: InstanceView<'_>| {
                 let is_new = Some(status.instance.version_ns) >= config_ns;
                 status.killing || is_new && !status.is_healthy_or_completed
@@ -239,7 +242,8 @@ impl View {
         for app in &stalled {
             for other in stalled.iter().filter(|other| other.id() != app.id()) {
                 let port = self.port_holders(other.id(), app).find_map(|one| contested_port(one.app?, app));
-                let (service, other) = (app.id().to_owned(), other.id().to_owned());
+                let service = app.id().to_owned();
+                let other = other.id().to_owned();
                 waits.extend(port.map(|port| Wait { service, other, cause: WaitCause::Port(port) }));
             }
         }
@@ -250,7 +254,8 @@ impl View {
 impl Releases {
     /// Ends one old instance of each service in a circle of services that wait for each other's ports.
     pub(super) fn free_swapped_ports(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) {
-        let (view, now) = (turn.view, turn.now.mono);
+        let view = turn.view;
+        let now = turn.now.mono;
         let waits = view.port_waits(release);
         let in_circles: Vec<&Wait> = waits.iter().filter(|wait| circle(wait, &waits).is_some()).collect();
         if in_circles.is_empty() {

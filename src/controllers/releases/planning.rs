@@ -384,7 +384,8 @@ impl ReleaseDraft<'_> {
 
     /// Sets or removes a label of the cluster's own, which replaces no task. A removed service stays removed in the draft.
     pub(super) fn relabel(&mut self, app: &AppSpec, name: &str, value: Option<String>) {
-        let (id, mut definition) = (app.id().to_owned(), app.definition.clone());
+        let id = app.id().to_owned();
+        let mut definition = app.definition.clone();
         definition.labels.remove(name);
         definition.labels.extend(value.map(|value| (name.to_owned(), value)));
         let latest = self.versions.get(&id).or_else(|| Some(&self.state.apps().get(&id)?.current));

@@ -127,7 +127,8 @@ impl Releases {
         release: &OpenRelease,
         verdict: Option<Verdict>,
     ) -> Option<Verdict> {
-        let (view, now) = (turn.view, turn.now);
+        let view = turn.view;
+        let now = turn.now;
         let waiting = release.order.removed.iter().filter(|id| view.awaits_removal(id, release));
         let removed: Vec<String> = waiting.cloned().collect();
         if removed.is_empty() || verdict != Some(Verdict::Succeeded) {

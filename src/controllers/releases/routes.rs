@@ -85,7 +85,8 @@ impl ReleaseDraft<'_> {
         claimants: &Claimants,
         has_proxy: bool,
     ) -> Result<(), MarathonError> {
-        let (mut has_rivals, mut takes_routes) = (false, false);
+        let mut has_rivals = false;
+        let mut takes_routes = false;
         for (backend, (host, path)) in RequestedRoutes::of(app).routes() {
             let route = (host.to_owned(), path.to_owned());
             let all = claimants.get(&route).map(Vec::as_slice).unwrap_or_default();

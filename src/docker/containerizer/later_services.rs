@@ -63,7 +63,7 @@ pub(super) struct ServiceContainers(Mutex<Vec<(ProjectService, Weak<AsyncMutex<S
 
 /// Which of the services that a container lacks get an address.
 #[derive(Clone, Copy)]
-enum Addresses {
+enum AddressChoice {
     /// Those that the proxy considers necessary.
     Needed,
     All,
@@ -114,7 +114,7 @@ impl Shared {
                 let wanted = names_for(&own, &names.borrow_and_update());
                 removals.borrow_and_update();
                 let mut locked = container.lock().await;
-                if let Err(problem) = Box::pin(locked.add(&shared, wanted, Addresses::Needed)).await {
+                if let Err(problem) = Box::pin(locked.add(&shared, wanted, AddressChoice::Needed)).await {
                     tracing::warn!(%problem, service = %own.service, "a container does not find services that started after it");
                 }
                 if let Err(problem) = Box::pin(locked.keep_former_addresses(&shared)).await {
@@ -147,10 +147,10 @@ impl Shared {
         for container in self.service_containers.beside(own) {
             let mut container = container.lock().await;
             let wanted = unique_names(&all, &container.service.names, &own.service);
-            // The file is gone with its container.
-            match container.add(self, wanted, Addresses::All).await {
-                Err(problem) if container.hosts.exists() => return Err(problem),
-                Ok(()) | Err(_) => {}
+            let added = container.add(self, wanted, AddressChoice::All).await;
+            // The file is gone with its container, which then needs no names.
+            if container.hosts.exists() {
+                added?;
             }
         }
         Ok(())
@@ -171,7 +171,7 @@ impl ServiceContainer {
         &mut self,
         shared: &Shared,
         names: ServiceNames,
-        addresses: Addresses,
+        addresses: AddressChoice,
     ) -> Result<(), String> {
         if names.is_empty() {
             return Ok(());
@@ -194,8 +194,8 @@ impl ServiceContainer {
             let subnet = network.subnet;
             let services = names.values().map(|service| (self.service.sibling(service), None)).collect();
             let found = match addresses {
-                Addresses::Needed => self.node.join(network, services).await,
-                Addresses::All => self.node.forward(network, services).await,
+                AddressChoice::Needed => self.node.join(network, services).await,
+                AddressChoice::All => self.node.forward(network, services).await,
             };
             let Some(found) = found else { continue };
             for (name, service) in names {

@@ -117,7 +117,8 @@ fn the_app_that_had_a_route_first_keeps_it() {
 fn a_former_route_stays_while_an_instance_serves_it() {
     let mut cluster = Cluster::default();
     cluster.deploy("/web", &host("old.example"));
-    let (instance_id, app_id) = ("web.instance-1".to_owned(), "/web".to_owned());
+    let instance_id = "web.instance-1".to_owned();
+    let app_id = "/web".to_owned();
     let instance = Instance { instance_id: instance_id.clone(), app_id, version_ns: 1, ..Default::default() };
     cluster.apply(Command::RecordInstance(Box::new(instance)));
     cluster.deploy("/web", &host("new.example"));

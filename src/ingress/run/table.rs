@@ -139,7 +139,8 @@ impl TableBuilder {
         }
         let certificates = Arc::clone(&self.certificates);
         let mut table = Table { state: Arc::clone(&self.state), certificates, ..Table::default() };
-        let (mut local, mut unserved) = (Vec::new(), Vec::new());
+        let mut local = Vec::new();
+        let mut unserved = Vec::new();
         for route in &self.state.routes {
             let instances = self.instances_of(route, &mut table.instances);
             let awaits_primary =

@@ -60,8 +60,8 @@ impl MachinePorts {
     fn needed(&self, apply: &Apply, state: &State) -> Vec<NeededPort> {
         let mut needed = Vec::new();
         for service in &apply.services {
-            let labels = service.app["labels"].as_object().into_iter().flatten();
-            if !labels.into_iter().any(|(name, _)| name == REPLICA || name.starts_with("HAPROXY_")) {
+            let mut labels = service.app["labels"].as_object().into_iter().flatten();
+            if !labels.any(|(name, _)| name == REPLICA || name.starts_with("HAPROXY_")) {
                 continue;
             }
             // The planning reports an app that cannot be read.
@@ -78,10 +78,13 @@ impl MachinePorts {
     }
 
     fn ports_of(&self, app: &AppSpec) -> Vec<NeededPort> {
-        let name =
-            app.replica.as_ref().map(|replica| &replica.service).or(app.definition.labels.get(SERVICE));
-        let service = name.map_or(app.id(), String::as_str);
-        let port = |address, remedy| NeededPort { address, service: service.to_owned(), remedy };
+        let name = app
+            .replica
+            .as_ref()
+            .map(|replica| &replica.service)
+            .or_else(|| app.definition.labels.get(SERVICE));
+        let service = name.unwrap_or(&app.definition.id);
+        let port = |address, remedy| NeededPort { address, service: service.clone(), remedy };
         let mut ports = Vec::new();
         if RequestedRoutes::of(app).routes().next().is_some() {
             ports.extend(self.ingress.iter().map(|address| port(*address, INGRESS_REMEDY)));

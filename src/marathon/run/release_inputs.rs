@@ -98,9 +98,11 @@ fn problem(name: &str, service: &RestoredService, answers: &BTreeMap<String, Ans
         match answer {
             Ok(missing) => found = Some(format!("{name}: {}", missing.by_service.get(name)?)),
             Err(problem) => {
-                found.get_or_insert(format!(
-                    "{name}: its machine does not say whether it has the image ({problem}); try again"
-                ));
+                found.get_or_insert_with(|| {
+                    format!(
+                        "{name}: its machine does not say whether it has the image ({problem}); try again"
+                    )
+                });
             }
         }
     }

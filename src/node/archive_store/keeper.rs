@@ -35,7 +35,7 @@ pub(crate) struct ArchiveKeeper {
 
 /// What the keeper on a master has seen of the registry.
 #[derive(Default)]
-struct Progress {
+struct KeeperProgress {
     /// The index of the last command that was considered.
     considered: Option<u64>,
     needed: BTreeSet<ArchiveId>,
@@ -55,7 +55,7 @@ impl ArchiveKeeper {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut next_cleanup = Instant::now() + CLEANUP_INTERVAL;
-        let mut progress = Progress::default();
+        let mut progress = KeeperProgress::default();
         loop {
             let now = checks.tick().await;
             let is_cleanup = now >= next_cleanup;
@@ -74,7 +74,7 @@ impl ArchiveKeeper {
     }
 
     /// Removes what the apps have dropped since the last call, and copies what they have gained.
-    async fn follow(&self, registry: &Registry, progress: &mut Progress, is_cleanup: bool) {
+    async fn follow(&self, registry: &Registry, progress: &mut KeeperProgress, is_cleanup: bool) {
         let applied = *registry.watch().borrow();
         if progress.considered != Some(applied) || is_cleanup {
             progress.considered = Some(applied);

@@ -33,8 +33,10 @@ fn put(task: Endpoint) -> DirectoryChange {
 #[tokio::test]
 async fn a_predecessor_serves_a_route_while_its_successor_has_no_ready_instance() {
     let proxy = TestIngress::start(|_, _| {});
-    let (old, new) = (route(""), Route { app: "/shop/site".to_owned(), ..route("") });
-    let (of_old, of_new) = (echo().await, echo().await);
+    let old = route("");
+    let new = Route { app: "/shop/site".to_owned(), ..route("") };
+    let of_old = echo().await;
+    let of_new = echo().await;
     proxy.apply(vec![put(task(&old, of_old)), state(vec![new.clone(), old], |_| {})]).await;
     for (is_ready, port) in [(false, of_old), (true, of_new), (false, of_old)] {
         proxy.apply(vec![put(Endpoint { is_ready, ..task(&new, of_new) })]).await;

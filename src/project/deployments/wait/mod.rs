@@ -116,7 +116,8 @@ pub async fn with_reasons(
 }
 
 async fn until_error(progress: Progress<'_>, timeout: Duration) -> Result<()> {
-    let (services, change) = (progress.services, progress.change);
+    let services = progress.services;
+    let change = progress.change;
     let Err(failure) = wait(progress, timeout, false).await else { return Ok(()) };
     Err(Box::pin(failure.in_running_cluster(services, change, timeout)).await)
 }

@@ -79,7 +79,8 @@ fn two_machines_that_swap_their_addresses_keep_their_own_copies() {
     for (first, second) in [("a", "b"), ("b", "a")] {
         let mut disks = Disks::with_database();
         disks.transfer(move_to("node-b"));
-        let (tasks, current) = (disks.nodes.script.tasks_of("/db"), disks.copies["b"].clone());
+        let tasks = disks.nodes.script.tasks_of("/db");
+        let current = disks.copies["b"].clone();
         disks.set_reachable(second, false);
         disks.nodes.set_address(first, second);
         disks.run(61);

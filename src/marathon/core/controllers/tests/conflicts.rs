@@ -158,7 +158,8 @@ fn a_route_of_another_service_is_refused_with_its_holder_and_the_remedy() {
 
 #[test]
 fn a_conflict_from_before_refuses_only_new_containers_of_the_service_that_goes_without() {
-    let (holder, loser) = (with("web", &["host a.test"]), with("copy", &["host a.test"]));
+    let holder = with("web", &["host a.test"]);
+    let loser = with("copy", &["host a.test"]);
     let wrong = with("odd", &["host a/b"]);
     let mut script = cluster(&["big"], &[holder, loser.clone(), wrong.clone()]);
     let receipt = script.release(&deploy(&[with("web", &["host a.test", "cmd v2"]), loser, wrong]));

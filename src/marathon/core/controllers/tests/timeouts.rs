@@ -67,7 +67,8 @@ fn a_rename_may_be_monitored_for_longer_than_its_timeout() {
 
 impl Script {
     fn is_locked(&self) -> bool {
-        let (change, id) = (deploy(&[with("web", &["cmd corrected"])]), "next".to_owned());
+        let change = deploy(&[with("web", &["cmd corrected"])]);
+        let id = "next".to_owned();
         let planned = self.core.view().plan_release(&self.state, "shop", &change, "ada", id, self.now.wall);
         assert!(!self.state.deployments().is_empty());
         !planned.expect("a plan").plan.force
