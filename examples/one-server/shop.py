@@ -7,21 +7,23 @@ import contextlib
 import http.server
 import pathlib
 import sys
+from collections.abc import Iterator
+from typing import Any
 
-import psycopg2
+import psycopg2  # type: ignore[import-untyped]
 
 TITLE = "orders"
 
 
 @contextlib.contextmanager
-def transaction():
+def transaction() -> Iterator[Any]:
     password = pathlib.Path("/run/secrets/password").read_text().strip()
     connection = psycopg2.connect(host="db", dbname="shop", user="postgres", password=password, connect_timeout=5)
     with contextlib.closing(connection), connection, connection.cursor() as cursor:
         yield cursor
 
 
-def migrate():
+def migrate() -> None:
     with transaction() as cursor:
         cursor.execute("CREATE TABLE IF NOT EXISTS migrations (name text PRIMARY KEY)")
         for file in sorted(pathlib.Path("migrations").glob("*.sql")):
@@ -32,18 +34,18 @@ def migrate():
 
 
 class Shop(http.server.BaseHTTPRequestHandler):
-    def do_GET(self):
+    def do_GET(self) -> None:
         with transaction() as cursor:
             cursor.execute("SELECT item FROM orders ORDER BY item")
             items = [item for (item,) in cursor]
         self.answer(f"{TITLE}: {' '.join(items)}\n".encode())
 
-    def do_POST(self):
+    def do_POST(self) -> None:
         with transaction() as cursor:
             cursor.execute("INSERT INTO orders (item) VALUES (%s)", [self.path.lstrip("/")])
         self.answer(b"")
 
-    def answer(self, body):
+    def answer(self, body: bytes) -> None:
         self.send_response(200)
         self.send_header("Content-Type", "text/plain")
         self.send_header("Content-Length", str(len(body)))
