@@ -125,11 +125,10 @@ mod tests {
         let apps = Vec::from_iter(
             stored.map(|app| new_version("/shop/web".to_owned(), app.to_string().into_bytes(), 1, 1)),
         );
-        state.apply(Command::Put(Box::new(Plan {
-            apps,
-            version: Timestamp::from_nanos(1),
-            ..Plan::default()
-        })));
+        state.apply(
+            Command::Put(Box::new(Plan { apps, version: Timestamp::from_nanos(1), ..Plan::default() })),
+            Timestamp::from_nanos(1),
+        );
         let ports = MachinePorts {
             ingress: vec![([0, 0, 0, 0], 80).into()],
             default_address: [0, 0, 0, 0].into(),
