@@ -11,6 +11,8 @@ use crate::{AppSpec, AppVersion};
 
 /// Label of an app in a request to apply a project: the project, or the app, whose routes it may take. It is not stored.
 pub const TAKES_ROUTES_FROM: &str = "mesita/takes-routes-from";
+/// Label of an app that can do without its routes while another app has them, as the copies of a project in tests can.
+pub const ROUTES_OPTIONAL: &str = "mesita/routes-optional";
 /// Label of an app, set by the cluster: the version in which it took routes from another app, in nanoseconds.
 pub const ROUTES_TAKEN_AT: &str = "mesita/routes-taken-at";
 /// Label of a service, set by the cluster: the number of the release that removes it once its successors are healthy.

@@ -38,8 +38,6 @@ pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<S
         // Each cluster believes that it has the whole machine, so reservations would only keep services from starting.
         (service.resources.cpus_reservation, service.resources.memory_reservation_bytes) = (None, None);
         service.healthcheck.get_or_insert_default().start_interval_ms.get_or_insert(START_INTERVAL_MS);
-        // A host name belongs to one service in the cluster. The copy keeps its local name.
-        service.ingress.iter_mut().for_each(|rule| rule.hosts.clear());
         if service.networking.mode == NetworkMode::Host {
             warnings.push(format!("{name} uses the network of the host, so parallel tests share its ports"));
         }
@@ -247,7 +245,6 @@ mod tests {
                  image: a
                  container_name: front
                  mem_reservation: 900g
-                 x-mesita: {ingress: fixed.example}
                  networks: {inner: {ipv4_address: 10.9.0.2}, outer: {}}
                  volumes: ['one:/1', 'two:/2', 'old:/3', 'nfs:/4', 'plain:/5']
              \nnetworks: {inner: {name: fixed, ipam: {config: [{subnet: 10.9.0.0/24}]}}, outer: {external: true}}\

@@ -10,6 +10,7 @@ use mesita_api::task_labels::{HEALTH, HealthSettings};
 use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
 use mesita_compose::reader::Loaded;
+use mesita_definitions::routes::ROUTES_OPTIONAL;
 use mesita_docker::engine::is_podman;
 use mesita_project::apply::DeploymentPlan;
 use mesita_project::release::{self, ReleaseOptions};
@@ -70,6 +71,8 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
         let mut apply = request(&loaded, reporter).await?;
         for service in &mut apply.services {
             adapt_health_check(&mut service.app)?;
+            // The copies of a project ask for the same hosts, and only the first gets them.
+            service.app["labels"][ROUTES_OPTIONAL] = json!("true");
             ownership.ports.iter().for_each(|ports| ports.give_to(&mut service.app));
         }
         remote.within(timeout, "the project to be healthy", deploy(&ownership, &remote, &apply)).await?;

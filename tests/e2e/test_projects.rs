@@ -24,7 +24,8 @@ fn builder() -> Builder {
 fn server(shop: &ComposeFolder) -> Value {
     let check = json!({ "test": "echo | busybox nc 127.0.0.1 80" });
     let fixed = json!({
-        "container_name": shop.name, "ports": ["127.0.0.1:18999:80"], "volumes": ["data:/data", "/cache"], "healthcheck": check
+        "container_name": shop.name, "ports": ["127.0.0.1:18999:80"], "volumes": ["data:/data", "/cache"], "healthcheck": check,
+        "x-mesita": { "ingress": { "host": "shop.example", "port": 80 } }
     });
     json!({ "services": { "web": shop.service(SERVER, fixed) }, "volumes": { "data": { "name": shop.name } } })
 }

@@ -10,7 +10,8 @@ use mesita_api::ingress::labels::BackendPort;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ServiceAction;
 use mesita_definitions::routes::{
-    REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, is_http_proxy, route_rank,
+    REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, is_http_proxy,
+    route_rank,
 };
 use mesita_definitions::{AppSpec, Operation};
 
@@ -110,7 +111,8 @@ impl ReleaseDraft<'_> {
                     && self.order.operation == Operation::Apply;
                 let is_old_conflict = rank.is_some() && !self.is_redefined(app) && !was_taken;
                 let is_for_proxy = has_proxy && matches!(backend.port, BackendPort::Index(_));
-                if !is_old_conflict && !is_for_proxy {
+                let is_optional = app.definition.labels.contains_key(ROUTES_OPTIONAL);
+                if !is_old_conflict && !is_for_proxy && !is_optional {
                     return Err(MarathonError::Exists(problem));
                 }
                 self.warnings.push(problem);

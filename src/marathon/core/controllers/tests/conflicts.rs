@@ -8,7 +8,7 @@ use mesita_api::projects::{
 };
 use mesita_api::resources::{Format, Resources};
 use mesita_api::v1::{self, TaskState};
-use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
+use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 use serde_json::{Value, json};
 
 use super::releases::service;
@@ -192,6 +192,17 @@ fn a_project_takes_a_route_only_from_the_one_that_it_names_and_then_keeps_it() {
     assert_eq!(script.label_of("/shop/web", ROUTES_TAKEN_AT), mark);
     script.remove("/old/web");
     script.release(&deploy(&[with("web", &["host shop.test", "cmd v3"])]));
+    assert_eq!(script.label_of("/shop/web", ROUTES_TAKEN_AT), None);
+}
+
+#[test]
+fn a_service_with_optional_routes_starts_without_them_and_takes_none() {
+    let mut script = cluster(&["big"], &[with("web", &["project first", "host shop.test"])]);
+    let copy = with("web", &["host shop.test", &format!("{ROUTES_OPTIONAL} true")]);
+    let receipt = script.release(&deploy(&[copy]));
+    assert!(receipt.warnings.concat().contains("cannot get the route shop.test"), "{:?}", receipt.warnings);
+    script.start_all();
+    assert_eq!(script.verdict(receipt.release), Some(Verdict::Succeeded));
     assert_eq!(script.label_of("/shop/web", ROUTES_TAKEN_AT), None);
 }
 
