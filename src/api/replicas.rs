@@ -27,6 +27,9 @@ pub const LAUNCH_TEMPLATES: [&str; 6] = [
 pub const ROLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which it looks for one.
 pub const ROLE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The exit codes of a check that has not run to its end. Shells and engines report 126 to 128 for a command that they cannot
+/// start, and 137 for one that was killed.
+const CODES_WITHOUT_ANSWER: [i64; 4] = [126, 127, 128, 137];
 /// Follows the name of a service in the name of its secondaries.
 pub const SECONDARIES_SUFFIX: &str = "-ro";
 
@@ -61,11 +64,15 @@ pub enum Role {
 }
 
 impl Role {
-    /// Reads the result of a check. `None` if that got no answer. A redirect is no success, because it may lead to the primary.
+    /// Reads the result of a check. `None` if that could not run, or got no answer. A redirect is no success, because it may
+    /// lead to the primary.
     #[must_use]
     pub fn of(exit_code: Option<i64>, http_status: Option<i64>) -> Option<Self> {
-        let succeeds =
-            exit_code.map(|code| code == 0).or_else(|| Some((200..300).contains(&http_status?)))?;
+        let succeeds = match exit_code {
+            Some(code) if CODES_WITHOUT_ANSWER.contains(&code) => return None,
+            Some(code) => code == 0,
+            None => (200..300).contains(&http_status?),
+        };
         Some(if succeeds { Self::Primary } else { Self::Secondary })
     }
 
@@ -120,6 +127,14 @@ impl Replica {
     }
 }
 
+/// The service and the number that a name such as `db-2` has if it is that of a replica. It also splits the id of an app.
+#[must_use]
+pub fn split_name(name: &str) -> Option<(&str, u32)> {
+    let (service, digits) = name.rsplit_once('-')?;
+    let slot: u32 = digits.parse().ok()?;
+    (slot > 0 && slot.to_string() == digits).then_some((service, slot))
+}
+
 /// Divides the names of a container between its own service, which comes first, and those that it shares with other replicas.
 #[must_use]
 pub fn names_by_service(
@@ -134,4 +149,23 @@ pub fn names_by_service(
     }
     all.insert(0, (service.to_owned(), own));
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_that_cannot_run_gives_no_role() {
+        for (code, role) in
+            [(0, Some(Role::Primary)), (1, Some(Role::Secondary)), (22, Some(Role::Secondary))]
+        {
+            assert_eq!(Role::of(Some(code), None), role, "{code}");
+        }
+        for code in [126, 127, 128, 137] {
+            assert_eq!(Role::of(Some(code), None), None, "{code}");
+        }
+        assert_eq!(Role::of(None, None), None);
+        assert_eq!(Role::of(None, Some(302)), Some(Role::Secondary));
+    }
 }

@@ -38,6 +38,11 @@ pub trait Containerizer: Send + Sync {
     /// Runs a probe against a running container, for at most `timeout` (zero: no limit).
     async fn probe(&self, container_id: ContainerId, probe: Probe, timeout: Duration) -> ProbeResult;
 
+    /// Runs the probe of a task's health check. An engine that runs the same check may answer instead.
+    async fn probe_health(&self, container_id: ContainerId, probe: Probe, timeout: Duration) -> ProbeResult {
+        self.probe(container_id, probe, timeout).await
+    }
+
     /// Measures what a container uses. `None` if it does not run, or if its processes are not visible on this machine.
     async fn statistics(&self, container_id: ContainerId) -> Option<ContainerStatistics>;
 

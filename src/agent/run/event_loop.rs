@@ -426,7 +426,11 @@ impl AgentLoop {
                 }
                 Effect::Probe { container_id, health, probe, timeout } => {
                     self.spawn(state, container_id, move |containerizer, container_id| async move {
-                        let result = containerizer.probe(container_id.clone(), *probe, timeout).await;
+                        let result = if health {
+                            containerizer.probe_health(container_id.clone(), *probe, timeout).await
+                        } else {
+                            containerizer.probe(container_id.clone(), *probe, timeout).await
+                        };
                         Some(Input::Probed { container_id, health, result })
                     });
                 }

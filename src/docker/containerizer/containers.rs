@@ -41,6 +41,7 @@ use super::later_services::ServiceContainers;
 use super::logs::{self, Attached, Copier};
 use super::networks::Networks;
 use super::probe::{self, ProbeTarget};
+use super::release_images::NewReleaseTags;
 use super::shared_engine::{ContainerPlace, is_restarting, place_of};
 use super::{archives, secrets, terminal_stream, volumes};
 use crate::engine::{Engine, if_applicable};
@@ -94,7 +95,7 @@ pub(super) struct Shared {
     pub(super) service_containers: ServiceContainers,
     pub(super) vacated: VacatedAddresses,
     /// Held while the tags that keep the images of releases change.
-    pub(super) release_tags: tokio::sync::Mutex<()>,
+    pub(super) release_tags: tokio::sync::Mutex<NewReleaseTags>,
     pub(super) events: Events,
     /// The images and files that the masters keep. `None` if other machines cannot join the cluster.
     pub(super) archives: Option<Arc<dyn ArchiveSource>>,
@@ -458,16 +459,25 @@ impl Containerizer for DockerContainerizer {
             return ProbeResult::Failed("the container does not run".to_owned());
         };
         let name = self.shared.engine_name(&container_id);
-        let has_engine_check = running.spec.kept().is_some()
-            && running.spec.service.as_ref().is_some_and(|service| service.health_check.is_some())
-            && matches!(what, Probe::Command(_));
         match self.shared.engine.client().await {
-            Ok(client) if has_engine_check && Box::pin(probe::is_healthy_for_engine(client, &name)).await => {
-                ProbeResult::Command { code: 0, output: String::new() }
-            }
             Ok(client) => probe::run(client, &name, &running.probe_target, &what, timeout).await,
             Err(problem) => ProbeResult::Failed(problem.to_string()),
         }
+    }
+
+    async fn probe_health(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> ProbeResult {
+        let has_engine_check = self.shared.running(&container_id).is_some_and(|running| {
+            let service = running.spec.service.as_ref();
+            running.spec.kept().is_some() && service.is_some_and(|service| service.health_check.is_some())
+        });
+        if has_engine_check
+            && matches!(what, Probe::Command(_))
+            && let Ok(client) = self.shared.engine.client().await
+            && Box::pin(probe::is_healthy_for_engine(client, &self.shared.engine_name(&container_id))).await
+        {
+            return ProbeResult::Command { code: 0, output: String::new() };
+        }
+        self.probe(container_id, what, timeout).await
     }
 
     async fn statistics(&self, container_id: ContainerId) -> Option<ContainerStatistics> {
