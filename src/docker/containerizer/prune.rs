@@ -50,7 +50,7 @@ impl Shared {
         // The releases end with their project.
         if request.networks
             && request.kept.is_empty()
-            && let Err(problem) = self.keep_only_images(&request.project, &BTreeSet::new()).await
+            && let Err(problem) = self.free_all_images(&request.project).await
         {
             pruned.problems.push(format!("the images of earlier releases stay: {problem}"));
         }

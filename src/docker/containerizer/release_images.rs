@@ -31,6 +31,35 @@ const ID_DIGITS: usize = 16;
 /// Longest name of a project that fits into a tag, which may have 128 characters.
 const MAX_PROJECT_LENGTH: usize = 100;
 
+/// The second names that launches have needed since the leader's last list of their project's images. The next list may be older
+/// than their release, so only the one after it can remove them.
+#[derive(Debug, Default)]
+pub(super) struct NewReleaseTags(BTreeSet<String>);
+
+impl NewReleaseTags {
+    /// Returns the names of a project, and forgets them.
+    fn take(&mut self, project: &str) -> BTreeSet<String> {
+        let prefix = prefix_of(project);
+        let (own, others) =
+            std::mem::take(&mut self.0).into_iter().partition(|name| name.starts_with(&prefix));
+        self.0 = others;
+        own
+    }
+
+    /// Those of the engine's `names` that go when a list with these ids arrives.
+    fn unneeded<'a>(
+        &mut self,
+        project: &str,
+        ids: &BTreeSet<String>,
+        names: &BTreeSet<&'a str>,
+    ) -> Vec<&'a str> {
+        let mut needed = self.take(project);
+        needed.extend(ids.iter().map(|id| release_name(project, id)));
+        let prefix = prefix_of(project);
+        names.iter().copied().filter(|name| name.starts_with(&prefix) && !needed.contains(*name)).collect()
+    }
+}
+
 /// What the second names of a project's images begin with.
 fn prefix_of(project: &str) -> String {
     if project.len() > MAX_PROJECT_LENGTH {
@@ -94,6 +123,8 @@ impl Shared {
             return;
         }
         let second_name = release_name(&service.own.project, recorded);
+        let mut new_tags = self.release_tags.lock().await;
+        new_tags.0.insert(second_name.clone());
         let keeping = async {
             if find_image(client, &second_name).await?.is_none() {
                 tag_image(client, engine_id, &second_name).await?;
@@ -106,35 +137,36 @@ impl Shared {
         }
     }
 
-    /// Keeps exactly these images of a project. One that a container uses stays in any case.
+    /// Frees the images of a project that has ended.
     ///
     /// # Errors
     /// The engine does not answer.
-    pub(super) async fn keep_only_images(
-        &self,
-        project: &str,
-        ids: &BTreeSet<String>,
-    ) -> Result<(), EngineError> {
+    pub(super) async fn free_all_images(&self, project: &str) -> Result<(), EngineError> {
+        self.release_tags.lock().await.take(project);
+        self.keep_only_images(project, &BTreeSet::new()).await
+    }
+
+    /// Keeps only these images of a project, and those in [`NewReleaseTags`]. One that a container uses stays in any case.
+    async fn keep_only_images(&self, project: &str, ids: &BTreeSet<String>) -> Result<(), EngineError> {
         if self.config.owner.is_temporary {
             return Ok(());
         }
         let client = self.engine.client().await?;
-        let _lock = self.release_tags.lock().await;
+        let mut new_tags = self.release_tags.lock().await;
         let filters = HashMap::from([("reference".to_owned(), vec![REPOSITORY.to_owned()])]);
         let images =
             client.list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build())).await?;
         // Podman puts a registry before each name.
         let names =
             images.iter().flat_map(|image| &image.repo_tags).filter_map(|name| name.rsplit('/').next());
-        let prefix = prefix_of(project);
-        let mut unneeded: BTreeSet<&str> = names.filter(|name| name.starts_with(&prefix)).collect();
+        let names: BTreeSet<&str> = names.collect();
         for id in ids {
             let name = release_name(project, id);
-            if !unneeded.remove(name.as_str()) && find_image(client, id).await?.is_some() {
+            if !names.contains(name.as_str()) && find_image(client, id).await?.is_some() {
                 tag_image(client, id, &name).await?;
             }
         }
-        for name in unneeded {
+        for name in new_tags.unneeded(project, ids, &names) {
             if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
         }
         Ok(())
@@ -242,5 +274,17 @@ mod tests {
             assert_eq!(check_image(&name), Ok(()), "{name}");
             assert!(pin_of(&name).is_none() && name.len() < REPOSITORY.len() + 128, "{name}");
         }
+    }
+
+    #[test]
+    fn a_list_that_is_older_than_a_launch_does_not_free_its_image() {
+        let [first, second, foreign] =
+            [release_name("shop", "a"), release_name("shop", "b"), release_name("blog", "c")];
+        let names = BTreeSet::from([first.as_str(), second.as_str(), foreign.as_str()]);
+        let mut new_tags = NewReleaseTags([second.clone(), foreign.clone()].into());
+        let only_first = BTreeSet::from(["a".to_owned()]);
+        assert_eq!(new_tags.unneeded("shop", &only_first, &names), [""; 0]);
+        assert_eq!(new_tags.unneeded("shop", &only_first, &names), [second.as_str()], "its release is gone");
+        assert_eq!(new_tags.unneeded("blog", &BTreeSet::new(), &names), [""; 0]);
     }
 }
