@@ -7,6 +7,9 @@ use mesita_marathon::run::MachinePorts;
 use mesita_os::port_holder::{self, Holder};
 use mesita_os::users;
 
+/// Bytes after which Linux cuts the name of a process.
+const MAX_PROCESS_NAME_BYTES: usize = 15;
+
 /// `None` for a node that runs no real tasks.
 pub(super) fn machine_ports(config: &NodeConfig) -> Option<MachinePorts> {
     if config.executor == Executor::Fake {
@@ -33,9 +36,27 @@ fn find_holder(address: SocketAddr) -> Option<String> {
     }
 }
 
-/// The system cuts the name of a program after 15 bytes.
+/// A process without a name has just ended, and holds nothing any more.
 fn is_own_program(name: &str) -> bool {
     let own = std::env::current_exe().unwrap_or_default();
-    let own = own.file_name().unwrap_or_default().as_encoded_bytes();
-    own.get(..name.len()) == Some(name.as_bytes())
+    name.is_empty() || is_name_of(name, &own.file_name().unwrap_or_default().to_string_lossy())
+}
+
+/// Whether the processes of the program with this file name have a name.
+fn is_name_of(name: &str, file_name: &str) -> bool {
+    // Linux marks the file of a running program that an upgrade has replaced.
+    let file_name = file_name.trim_end_matches(" (deleted)");
+    name == file_name || name.len() >= MAX_PROCESS_NAME_BYTES && file_name.starts_with(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_name_that_the_system_has_cut_may_be_a_prefix() {
+        assert!(is_name_of("mesita", "mesita") && is_name_of("mesita", "mesita (deleted)"));
+        assert!(is_name_of("mesita-x86_64-l", "mesita-x86_64-linux"));
+        assert!(!is_name_of("mes", "mesita") && !is_name_of("mesita-proxy", "mesita"));
+    }
 }
