@@ -30,7 +30,7 @@ pub(crate) struct AppRoutes {
 }
 
 /// A route that a version of an app asks for.
-struct Claim {
+struct RouteCandidate {
     rank: RouteRank,
     /// Keeps the routes of an app in the order of its labels. The first one also serves its local name.
     position: usize,
@@ -102,8 +102,8 @@ impl AppRoutes {
     pub(crate) fn plan(&self, inputs: Inputs<'_>) -> Plan {
         let mut plan = Plan::default();
         let mut used = BTreeSet::new();
-        let claims = self.claims(inputs, &mut plan.problems);
-        for Claim { mut route, redirects, .. } in granted(claims, &mut plan.problems) {
+        let candidates = self.candidates(inputs, &mut plan.problems);
+        for RouteCandidate { mut route, redirects, .. } in granted(candidates, &mut plan.problems) {
             let found = best_certificate(&route.host, inputs);
             used.extend(found.map(|(secret, _)| secret));
             let is_current = |(secret, stored): (&String, &StoredCertificate), directory| match is_own(secret)
@@ -132,10 +132,10 @@ impl AppRoutes {
     }
 
     /// What the versions in use ask for.
-    fn claims(&self, inputs: Inputs<'_>, problems: &mut BTreeSet<String>) -> Vec<Claim> {
+    fn candidates(&self, inputs: Inputs<'_>, problems: &mut BTreeSet<String>) -> Vec<RouteCandidate> {
         let has_local_names = inputs.has_local_names;
         let other_proxy = self.other_proxies.iter().flatten().next().filter(|_| inputs.has_default_ports);
-        let mut claims = Vec::new();
+        let mut candidates = Vec::new();
         for (app, versions) in &self.apps {
             let owner = versions
                 .values()
@@ -158,9 +158,9 @@ impl AppRoutes {
                         let local_name = has_local_names.then(|| local_name.clone());
                         let (host, path, app) = (host.to_owned(), path.to_owned(), owner.clone());
                         let route = Route { host, path, app, local_name, ..Route::default() };
-                        claims.push(Claim {
+                        candidates.push(RouteCandidate {
                             rank,
-                            position: claims.len(),
+                            position: candidates.len(),
                             route,
                             redirects: backend.redirects,
                         });
@@ -168,7 +168,7 @@ impl AppRoutes {
                 }
             }
         }
-        claims
+        candidates
     }
 
     /// The current version of an app, then those that instances still run.
@@ -218,32 +218,34 @@ impl Plan {
     }
 }
 
-/// The claims that count, the oldest first. Of several for one route, the lowest rank gets it. The apps from which that one takes
+/// The candidates that count, the oldest first. Of several for one route, the lowest rank gets it. The apps from which that one takes
 /// the route over follow it, and get requests while it has no ready instance.
-fn granted(mut claims: Vec<Claim>, problems: &mut BTreeSet<String>) -> Vec<Claim> {
-    claims.sort_by_key(|claim| claim.rank);
-    let mut by_route: BTreeMap<(String, String), Vec<Claim>> = BTreeMap::new();
-    for claim in claims {
-        let Route { host, path, app, .. } = &claim.route;
+fn granted(mut candidates: Vec<RouteCandidate>, problems: &mut BTreeSet<String>) -> Vec<RouteCandidate> {
+    candidates.sort_by_key(|candidate| candidate.rank);
+    let mut by_route: BTreeMap<(String, String), Vec<RouteCandidate>> = BTreeMap::new();
+    for candidate in candidates {
+        let Route { host, path, app, .. } = &candidate.route;
         let granted = by_route.entry((host.clone(), path.clone())).or_default();
         match granted.first() {
             _ if granted.iter().any(|other| other.route.app == *app) => {}
-            Some(holder) if claim.rank.claimed_at_ns() >= holder.rank.claimed_at_ns() => {
+            Some(holder) if candidate.rank.claimed_at_ns() >= holder.rank.claimed_at_ns() => {
                 let holder = &holder.route.app;
-                if !claim.rank.is_leaving {
+                if !candidate.rank.is_leaving {
                     problems.insert(format!(
                         "the app {app} gets no requests for {host}{path}, because {holder} has this route; remove it from one of them"
                     ));
                 }
             }
-            _ => granted.push(claim),
+            _ => granted.push(candidate),
         }
     }
-    let mut routes: Vec<Vec<Claim>> = by_route.into_values().collect();
-    for claims in &mut routes {
-        claims.sort_by_key(|claim| Reverse(claim.rank.claimed_at_ns()));
+    let mut routes: Vec<Vec<RouteCandidate>> = by_route.into_values().collect();
+    for candidates in &mut routes {
+        candidates.sort_by_key(|candidate| Reverse(candidate.rank.claimed_at_ns()));
     }
-    routes.sort_by_key(|claims| claims.first().map(|claim| (claim.rank.claimed_at_ns(), claim.position)));
+    routes.sort_by_key(|candidates| {
+        candidates.first().map(|candidate| (candidate.rank.claimed_at_ns(), candidate.position))
+    });
     routes.into_iter().flatten().collect()
 }
 
