@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mesita_api::interfaces::cluster::{ClusterStatus, PATH};
 use mesita_api::task_labels::PROJECT;
+use mesita_client::cluster::local_node;
 use mesita_client::cluster::options::ClusterOptions;
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::local::clusters::{self, RunningCluster};
@@ -144,7 +145,13 @@ pub fn uses_this_engine(target: &Target) -> bool {
 
 /// Whether a cluster has other engines than this command, or is reached as from another machine.
 pub fn is_remote(target: &Target) -> bool {
-    target.is_encrypted() || !uses_this_engine(target)
+    target.is_encrypted() || !is_on_this_machine(target)
+}
+
+/// As [`uses_this_engine`], but also asks a node at an address of this machine whether it is at the far end of a tunnel.
+pub(crate) fn is_on_this_machine(target: &Target) -> bool {
+    let may_be_tunnel = || !target.is_encrypted() && target::running_at(target).is_none();
+    uses_this_engine(target) && !(may_be_tunnel() && local_node::is_on_other_machine(target.address()))
 }
 
 /// The clusters on this machine that this user can know of.
@@ -264,5 +271,38 @@ impl ProjectCluster {
         let deployed = DeploymentRecord::of(project)
             .filter(|deployed| self.target.is_at(&Target::at(&deployed.address)));
         deployed.map(|deployed| deployed.record.project)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+    use std::path::Path;
+
+    use mesita_api::http_names::TOKEN_FILE;
+
+    use super::*;
+
+    /// Whether a node at a loopback address counts as remote, if it names this file of its token.
+    fn is_remote_with(token_file: Option<&Path>) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
+        let target = Target::at(format!("http://{}", listener.local_addr().expect("bound")));
+        let header =
+            token_file.map(|file| format!("{TOKEN_FILE}: {}\r\n", file.display())).unwrap_or_default();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a client");
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty).expect("a request");
+            stream.write_all(format!("HTTP/1.0 401 Unauthorized\r\n{header}\r\n").as_bytes()).expect("sent");
+        });
+        is_remote(&target)
+    }
+
+    #[test]
+    fn a_node_behind_a_tunnel_is_remote() {
+        let data_dir = tempfile::tempdir().expect("a directory");
+        assert!(is_remote_with(Some(&data_dir.path().join("absent/api-token"))));
+        assert!(!is_remote_with(Some(&data_dir.path().join("api-token"))));
+        assert!(!is_remote_with(None));
     }
 }

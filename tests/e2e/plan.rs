@@ -133,4 +133,8 @@ fn a_plan_names_what_differs_from_the_cluster_and_orphans_are_removed_on_request
     assert!(said.contains("no longer has db, old;"), "{said}");
     assert_eq!(left, "/notes/db\n/notes/old\n/notes/web\n");
     assert_eq!(deploy(&["--remove-orphans"]).1, "/notes/web\n");
+
+    write(folder.path(), "name: notes\nservices: {site: {image: x}}");
+    let said = text(&dev.cli(&["down", "-f", file]).stderr);
+    assert!(said.contains("no longer has web;") && !said.contains("runs any more"), "{said}");
 }

@@ -73,12 +73,12 @@ pub(crate) async fn down(arguments: Down, global: &Global) -> Result<Exit> {
     let options = DownOptions { project_name, files, volumes, timeout, remove_orphans };
     let consent = TerminalConsent { yes, volumes, printer };
     let (project, outcome) = down::down(&options, &global.cluster, &consent, &printer).await?;
-    let DownOutcome { stopped, removed, other_owner, .. } = outcome;
-    if stopped.is_empty() && removed.is_empty() && other_owner.is_none() {
+    if outcome.has_found_nothing() {
         let advice =
             if project.name.is_none() { "; `--project-name` names a project of another folder" } else { "" };
         printer.note(&format!("nothing of {} runs any more{advice}", project.title()));
     }
+    let DownOutcome { stopped, removed, other_owner, .. } = outcome;
     let lines = stopped.iter().map(|service| format!("stopped {service}"));
     let lines = lines.chain(removed.iter().map(|volume| format!("removed the volume {volume}"))).collect();
     let json = json!({ "schema": 1, "project": project.name, "services": stopped, "volumes": removed });

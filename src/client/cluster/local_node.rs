@@ -1,7 +1,7 @@
 //! Finds the `mesita node` of this machine. Where one runs, commands act on its cluster instead of starting their own.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,8 +39,8 @@ impl LocalNode {
             let file = token_file(address)?;
             let data_dir = Path::new(&file).parent()?;
             // The port may be a tunnel to another machine.
-            let is_here = !matches!(data_dir.try_exists(), Ok(false));
-            (is_here && !others.iter().any(|node| node.uses(data_dir))).then(|| format!("http://{address}"))
+            (!is_absent(data_dir) && !others.iter().any(|node| node.uses(data_dir)))
+                .then(|| format!("http://{address}"))
         };
         let mut masters = announced.iter().map(|node| node.base().to_owned()).filter(|base| !base.is_empty());
         if let Some(base) = listening("MESITA_MASTER_ADDR", MASTER_PORT).or_else(|| masters.next()) {
@@ -62,6 +62,19 @@ impl LocalNode {
             )),
         }
     }
+}
+
+/// Whether the node that answers at `host:port` has a data directory that this machine lacks, as behind `ssh -L`. False if that is
+/// not known, for example because the node requires no token.
+pub fn is_on_other_machine(address: &str) -> bool {
+    // The command itself reports an address that does not resolve.
+    let Ok(mut addresses) = address.to_socket_addrs() else { return false };
+    addresses.find_map(token_file).is_some_and(|file| Path::new(&file).parent().is_some_and(is_absent))
+}
+
+/// A directory that this user may not look for counts as present.
+fn is_absent(data_dir: &Path) -> bool {
+    matches!(data_dir.try_exists(), Ok(false))
 }
 
 /// The file of the admin token, which a node names to a local caller without a token. `None` for any other program.

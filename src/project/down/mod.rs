@@ -25,7 +25,7 @@ use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_docker::containerizer::Reaper;
 
 use self::subject::Subject;
-use crate::cluster_search::{self, ProjectCluster, Search, uses_this_engine};
+use crate::cluster_search::{self, ProjectCluster, Search, is_on_this_machine, uses_this_engine};
 use crate::deployments::stop;
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::{DeploymentRecord, ProjectState};
@@ -74,6 +74,15 @@ pub struct DownOutcome {
     in_cluster: Option<ProjectVolumes>,
     /// Describes a container of the project that another owner runs.
     pub other_owner: Option<String>,
+    /// Whether services go on that the compose file no longer has.
+    has_orphans: bool,
+}
+
+impl DownOutcome {
+    /// Whether `down` has found nothing of the project, neither to end nor to leave running.
+    pub fn has_found_nothing(&self) -> bool {
+        self.stopped.is_empty() && self.removed.is_empty() && self.other_owner.is_none() && !self.has_orphans
+    }
 }
 
 /// Stops the project.
@@ -101,7 +110,7 @@ pub async fn down(
         volumes.extend(outcome.in_cluster.iter().flat_map(|in_cluster| in_cluster.named.clone()));
     }
     // The user may name a cluster on another machine, while a project with the same name has its data on this one.
-    if cluster.as_ref().is_none_or(|cluster| uses_this_engine(&cluster.target)) {
+    if cluster.as_ref().is_none_or(|cluster| is_on_this_machine(&cluster.target)) {
         Box::pin(clean_up(&subject, &volumes, options, &mut outcome, reporter)).await?;
     } else {
         remove_generated_files(project).await?;
@@ -231,11 +240,13 @@ async fn stop_in_shared_cluster(
     let Some(name) = &subject.project.name else { return Ok(DownOutcome::default()) };
     let mut list = services.list().await?;
     list.retain(|service| service.is_in(Some(name)));
+    let mut has_orphans = false;
     if let Some(definition) = subject.definition.as_ref().filter(|_| !options.remove_orphans) {
         let policy = OrphanPolicy::new(definition, false);
         let (orphans, kept): (Vec<Service>, Vec<Service>) =
             list.into_iter().partition(|service| policy.is_orphan(service));
-        if !orphans.is_empty() {
+        has_orphans = !orphans.is_empty();
+        if has_orphans {
             reporter.warning(&orphans::warning(&orphans));
         }
         list = kept;
@@ -243,7 +254,12 @@ async fn stop_in_shared_cluster(
     consent.for_services(services, &list).await?;
     let volumes = ProjectVolumes::of(services.clone(), &list).await?;
     stop::delete_project(services, Some(name), &list, options.timeout, reporter).await?;
-    Ok(DownOutcome { stopped: shown(&list, Some(name)), in_cluster: Some(volumes), ..DownOutcome::default() })
+    Ok(DownOutcome {
+        stopped: shown(&list, Some(name)),
+        in_cluster: Some(volumes),
+        has_orphans,
+        ..DownOutcome::default()
+    })
 }
 
 /// Removes what is left of the project on this machine. `named` has the named volumes that are known to belong to it.

@@ -71,7 +71,7 @@ pub async fn remove(
     let mut services = existing.graph.with_dependents(named, |_| true);
     services.extend(orphans(&existing).into_iter().filter(|_| options.removes_orphans));
     let is_here =
-        existing.found.as_ref().is_none_or(|found| cluster_search::uses_this_engine(&found.cluster.target));
+        existing.found.as_ref().is_none_or(|found| cluster_search::is_on_this_machine(&found.cluster.target));
     let doomed = if is_here { doomed_resources(&existing, options).await? } else { BTreeSet::new() };
     if existing.members.is_empty()
         && existing.status.is_none()
