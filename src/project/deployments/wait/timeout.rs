@@ -8,8 +8,10 @@ use mesita_client::services::client::{Change, MarathonClient, Wanted};
 use mesita_definitions::{DeployClock, STOPPING_TASKS, StoppingTasks};
 use tokio::time::Instant;
 
-/// Interval at which the cluster is asked for the tasks that are ending.
-const STOP_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of times in a timeout that the cluster is asked for the tasks that are ending. The clock is that exact.
+const POLLS_PER_TIMEOUT: u32 = 100;
+/// Shortest interval between these questions.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time for which that question may delay the timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -18,8 +20,9 @@ pub(super) async fn expiry(services: &MarathonClient, change: &Change, timeout: 
     let start = Instant::now();
     let mut clock = DeployClock::new(Mono::default());
     let mut used = Duration::ZERO;
+    let interval = MIN_POLL_INTERVAL.max(timeout / POLLS_PER_TIMEOUT);
     while used < timeout {
-        tokio::time::sleep(STOP_POLL_INTERVAL.min(timeout - used)).await;
+        tokio::time::sleep(interval.min(timeout - used)).await;
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, stopping_tasks(services, change)).await;
         // The wait itself reports a cluster that does not answer. Until then, the clock runs.
         let stopping = match answer {
