@@ -51,7 +51,8 @@ plug_in() {
     ip -n "$prefix-$1" link set eth0 up
 }
 
-# add_host NAME: with the storage driver of this machine's engine.
+# add_host NAME: with the storage driver of this machine's engine, unless IMAGE_STORE is `classic` or `containerd`. The second one
+# takes `dockerd` 25 or newer and its `containerd` from the directory MESITA_DOCKERD_PATH.
 add_host() {
     local folder=$work/$1
     connect "$1"
@@ -62,11 +63,34 @@ add_host() {
 }
 
 start_engine() {
-    local folder=$work/$1
-    on "$1" setsid --fork dockerd --config-file "$folder/daemon.json" --storage-driver "$(docker info --format '{{.Driver}}')" \
+    local folder=$work/$1 path=$PATH store=()
+    case ${IMAGE_STORE:-} in
+    '') store=(--storage-driver "$(docker info --format '{{.Driver}}')") ;;
+    classic) echo '{"features": {"containerd-snapshotter": false}}' >"$folder/daemon.json" ;;
+    containerd)
+        echo '{"features": {"containerd-snapshotter": true}}' >"$folder/daemon.json"
+        path=${MESITA_DOCKERD_PATH:?}:$PATH
+        PATH=$path start_containerd "$1"
+        store=(--containerd "$folder/exec/containerd.sock")
+        ;;
+    *) echo "IMAGE_STORE must be classic or containerd" >&2; exit 1 ;;
+    esac
+    PATH=$path on "$1" setsid --fork dockerd --config-file "$folder/daemon.json" "${store[@]}" \
         --data-root "$folder/docker" --exec-root "$folder/exec" --pidfile "$folder/docker.pid" \
         --host "unix://$folder/docker.sock" >"$folder/docker.log" 2>&1 </dev/null
     wait_until "the engine of $1" on "$1" docker version
+}
+
+# If this machine runs a containerd, all engines would keep their images there, and each host would have those of the others.
+start_containerd() {
+    local folder=$work/$1
+    # These plugins serve Kubernetes, or use paths outside of the host's folder.
+    printf '%s\n' 'version = 2' \
+        'disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.nri.v1.nri", "io.containerd.internal.v1.opt"]' \
+        >"$folder/containerd.toml"
+    on "$1" setsid --fork containerd --config "$folder/containerd.toml" --root "$folder/containerd" --state "$folder/exec/state" \
+        --address "$folder/exec/containerd.sock" >"$folder/containerd.log" 2>&1 </dev/null
+    wait_until "the containerd of $1" test -S "$folder/exec/containerd.sock"
 }
 
 # launch_node HOST ARGUMENTS…
@@ -91,6 +115,14 @@ start_store() {
         -s3.localSocket "$work/s3.sock" >"$work/store.log" 2>&1 </dev/null
     wait_until "the store" in_namespace client curl --fail --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret \
         --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --request PUT "http://${address[client]}:8333/backups"
+}
+
+stop_store() {
+    local pid
+    for pid in $(ip netns pids "$prefix-client"); do
+        # Some have ended by now.
+        if grep -qsx weed "/proc/$pid/comm"; then kill -9 "$pid"; fi
+    done
 }
 
 # A process is a zombie as soon as its first thread has ended. Others may still wait for the disk, and keep its locks.

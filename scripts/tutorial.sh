@@ -110,7 +110,6 @@ has_object() {
 
 # SeaweedFS keeps a core busy even without requests, so it runs only for the blocks that need it, which follow each other.
 run_with_store() {
-    local pid
     if grep -q s3:// "$2"; then
         start_store
         run_block "$@"
@@ -118,9 +117,7 @@ run_with_store() {
         wait_until "the state of the cluster in the bucket" has_object 'cluster/[^<]*/state-'
         return
     fi
-    if ! grep -q 'mesita volume restore' "$2"; then
-        for pid in $(ip netns pids "$prefix-client"); do [ "$(<"/proc/$pid/comm")" != weed ] || kill -9 "$pid"; done
-    fi
+    grep -q 'mesita volume restore' "$2" || stop_store
     run_block "$@"
 }
 

@@ -1,0 +1,48 @@
+"""The assertions of the checks."""
+
+import shutil
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from .results import CannotRun, CheckFailed
+
+T = TypeVar("T")
+
+# Several elections fit into this time, also on a busy machine. Only a failing cell uses it up.
+WAIT_TIMEOUT_SECONDS = 180.0
+POLL_INTERVAL_SECONDS = 0.5
+
+
+def expect_equal(subject: str, found: object, expected: object) -> None:
+    if found != expected:
+        raise CheckFailed(f"{subject}: expected {expected!r}, found {found!r}")
+
+
+def expect_in(subject: str, text: str, part: str) -> None:
+    if part not in text:
+        raise CheckFailed(f"{subject}: expected {part!r} in {text!r}")
+
+
+def expect_no_warning(output: str) -> None:
+    for line in output.splitlines():
+        if line.startswith("warning:"):
+            raise CheckFailed(f"mesita has printed a {line}")
+
+
+def eventually(attempt: Callable[[], T], timeout_seconds: float = WAIT_TIMEOUT_SECONDS) -> T:
+    """Repeats the attempt until it raises no CheckFailed, and returns its value."""
+    deadline = time.monotonic() + timeout_seconds
+    while True:
+        try:
+            return attempt()
+        except CheckFailed as failure:
+            if time.monotonic() >= deadline:
+                raise CheckFailed(f"still after {timeout_seconds:.0f} s: {failure}") from failure
+        time.sleep(POLL_INTERVAL_SECONDS)
+
+
+def require_programs(*names: str) -> None:
+    missing = [name for name in names if shutil.which(name) is None]
+    if missing:
+        raise CannotRun(f"needs {', '.join(missing)} on the PATH")

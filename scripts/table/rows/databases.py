@@ -1,0 +1,42 @@
+"""Asks the replicas of a database for their roles, and compares the answers with what mesita shows."""
+
+from dataclasses import dataclass
+
+from ..expect import expect_equal
+from ..projects import Project
+
+
+@dataclass(frozen=True)
+class Database:
+    service: str
+    role_command: str
+    """A line of shell that asks a replica itself."""
+    primary_answer: str
+
+    @property
+    def replicas(self) -> list[str]:
+        return [f"{self.service}-{slot}" for slot in (1, 2, 3)]
+
+
+POSTGRES = Database("db", "psql -U postgres -Atc 'SELECT pg_is_in_recovery()'", "f")
+REDIS = Database("redis", "redis-cli role | head -n 1", "master")
+MONGO = Database("db", "mongosh --quiet --eval 'db.isMaster().ismaster'", "true")
+
+
+def only_primary(project: Project, database: Database) -> str:
+    """Returns the one replica that calls itself the primary. `mesita ps` must name the same one."""
+    answers = {
+        replica: project.inside(replica, database.role_command) for replica in database.replicas
+    }
+    claims = [replica for replica, answer in answers.items() if answer == database.primary_answer]
+    expect_equal(f"the number of primaries in {answers}", len(claims), 1)
+    instances = project.instances(database.service)
+    shown = {instance["service"].rpartition("/")[2]: instance.get("role") for instance in instances}
+    roles = {
+        replica: "primary" if replica in claims else "secondary" for replica in database.replicas
+    }
+    expect_equal("the roles in `mesita ps`", shown, roles)
+    expect_equal(
+        "the health of the replicas", {instance["health"] for instance in instances}, {"healthy"}
+    )
+    return claims[0]

@@ -1,0 +1,226 @@
+"""Tests that the checks of the table fail when mesita breaks a promise. A script of answers stands in for the hosts."""
+
+import json
+import re
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import pytest
+from table import expect
+from table.cli import ROOT
+from table.columns import Setting
+from table.commands import Output
+from table.projects import Project
+from table.results import CheckFailed
+from table.rows import ROWS, deployments, examples
+from table.sources import find_sources
+
+HEALTHY_ROLES = ("primary", "secondary", "secondary")
+
+
+class ScriptedProject(Project):
+    """Answers each line by the first pattern that it contains. A list has successive answers, and its last one stays."""
+
+    def __init__(self, folder, answers):
+        (folder / "client").mkdir()
+        lab = SimpleNamespace(work=folder, addresses={"client": "10.99.0.1"}, run=self.run_on_host)
+        super().__init__(lab, "shop")
+        self.answers = {
+            pattern: list(answer) if isinstance(answer, list) else [answer]
+            for pattern, answer in answers.items()
+        }
+        self.lost = []
+
+    def attempt(self, line):
+        for pattern, answers in self.answers.items():
+            if re.search(pattern, line):
+                answer = answers.pop(0) if len(answers) > 1 else answers[0]
+                if isinstance(answer, Output):
+                    return answer
+                return Output(
+                    line, 0, answer if isinstance(answer, str) else json.dumps(answer), ""
+                )
+        return Output(line, 0, "", "")
+
+    def run_on_host(self, host, line):
+        return self.attempt(f"on {host}: {line}")
+
+    def _start(self):
+        return self.run("start")
+
+    @contextmanager
+    def without(self, replica):
+        self.lost.append(replica)
+        yield
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch):
+    # Each wait gets one attempt.
+    monkeypatch.setattr(expect.eventually, "__defaults__", (0,))
+
+    def run_check(name, setting, answers):
+        project = ScriptedProject(tmp_path, answers)
+        [row] = [row for row in ROWS if row.name == name]
+        source = find_sources(ROOT)[name]
+        row.check(
+            SimpleNamespace(
+                source=source, setting=setting, open_project=lambda *images, name="": project
+            )
+        )
+        return project
+
+    return run_check
+
+
+def failed(stderr, code=1):
+    return Output("the command", code, "", stderr)
+
+
+def roles(*shown):
+    instances = [
+        {"service": f"/shop/redis-{slot}", "role": role, "health": "healthy"}
+        for slot, role in enumerate(shown, start=1)
+    ]
+    return {"instances": instances}
+
+
+def releases(*outcomes):
+    return {
+        "releases": [
+            {"number": number, "verdict": {"outcome": outcome}}
+            for number, outcome in enumerate(outcomes)
+        ]
+    }
+
+
+FAILOVER = {
+    "POST": "",
+    "curl": ["hello", "hello again"],
+    "exec redis-1": "master",
+    "exec redis-[23]": "slave",
+    "ps redis": roles(*HEALTHY_ROLES),
+}
+ROLLBACK = {
+    "curl": "version-1",
+    "mesita deploy": failed("rolled back", 5),
+    "mesita releases": releases("succeeded", "failed", "succeeded"),
+}
+PLACEMENT = {"on two.*=db": "a", "=logs": "a", "on (one|two).*=web": "a", "on three.*=web": "a b"}
+RESTORE = {
+    "LLEN": ["2", "1"],
+    "/proc/1/stat": "100",
+    "volume backups": {"backups": [{"verified": "now"}]},
+}
+
+
+def test_the_fail_over_takes_the_primary_away(check):
+    assert check("examples/redis-ha", Setting.UP, FAILOVER).lost == ["redis-1"]
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"POST": failed("error: 503")}, "503"),
+        ({"POST": ["", failed("error: 503")]}, "still after"),
+        ({"ps redis": roles("primary", "primary", "primary")}, "the roles in `mesita ps`"),
+        ({"ps redis": roles("secondary", "primary", "secondary")}, "the roles in `mesita ps`"),
+        (
+            {"ps redis": [roles(*HEALTHY_ROLES), roles("primary", "secondary")]},
+            "the roles in `mesita ps`",
+        ),
+        ({"exec redis-[23]": "master"}, "the number of primaries"),
+        ({"exec redis-1": "slave"}, "the number of primaries"),
+        ({"curl": ["hello", "again"]}, "the notes after the loss"),
+        ({"curl": ["hello", "hello again", ""]}, "the notes after its return"),
+        ({"start": "warning: `primary` has no effect"}, "has no effect"),
+    ],
+)
+def test_a_broken_fail_over_fails(check, change, message):
+    with pytest.raises(CheckFailed, match=message):
+        check("examples/redis-ha", Setting.UP, FAILOVER | change)
+
+
+@pytest.mark.parametrize(
+    "summary", ["=== 2 passed, 1 skipped in 9s ===", "=== 3 skipped in 1s ==="]
+)
+def test_skipped_tests_of_an_example_are_not_green(summary):
+    with pytest.raises(CheckFailed, match="not all tests have passed"):
+        examples.expect_all_passed(Output("pytest", 0, summary, ""))
+
+
+def test_the_rollback_runs_the_text_of_the_guide(check):
+    project = check("guides/releases#roll-back-automatically", Setting.ONE_NODE, ROLLBACK)
+    assert (project.folder / "compose.yaml").read_text() in (
+        ROOT / "docs/guides/releases.md"
+    ).read_text()
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"mesita deploy": "deployed"}, "the exit code"),
+        ({"curl": ["version-1", "version-2"]}, "the answer after the rollback"),
+        ({"mesita releases": releases("succeeded")}, "the verdicts"),
+    ],
+)
+def test_a_broken_rollback_fails(check, change, message):
+    with pytest.raises(CheckFailed, match=message):
+        check("guides/releases#roll-back-automatically", Setting.ONE_NODE, ROLLBACK | change)
+
+
+def test_the_placement_is_read_from_the_engines(check):
+    project = check("guides/placement", Setting.THREE_NODES, PLACEMENT)
+    assert deployments.containers_by_host(project, "web") == {"one": 1, "two": 1, "three": 2}
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"on one.*=db": "a"}, "the nodes of db"),
+        ({"=logs": ["a", "a", ""]}, "the nodes of logs"),
+        ({"on (one|two).*=web": ["a b", "a"], "on three.*=web": "a"}, "in the zones"),
+    ],
+)
+def test_a_wrong_placement_fails(check, change, message):
+    with pytest.raises(CheckFailed, match=message):
+        check("guides/placement", Setting.THREE_NODES, PLACEMENT | change)
+
+
+@pytest.mark.parametrize("answer", ["deployed", failed("not enough memory", 4)])
+def test_one_node_must_refuse_the_placement_for_its_rule(check, answer):
+    with pytest.raises(CheckFailed):
+        check("guides/placement", Setting.ONE_NODE, {"mesita deploy": answer})
+
+
+def test_a_recipe_is_declared_as_the_guide_has_it(check):
+    project = check("guides/backups#databases/3", Setting.ONE_NODE, RESTORE)
+    assert "\n        before: redis-cli" in (project.folder / "compose.yaml").read_text()
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"LLEN": "2"}, "the rows after the restore"),
+        ({"LLEN": ["2", "0"]}, "the rows after the restore"),
+        ({"/proc/1/stat": ["100", "200"]}, "the start of the database"),
+        ({"volume backups": {"backups": [{"verified": None}]}}, "verified"),
+    ],
+)
+def test_a_broken_backup_fails(check, change, message):
+    with pytest.raises(CheckFailed, match=message):
+        check("guides/backups#databases/3", Setting.ONE_NODE, RESTORE | change)
+
+
+def test_a_route_that_takes_a_longer_word_fails(check):
+    with pytest.raises(CheckFailed, match="the answers of"):
+        check("guides/ingress", Setting.UP, {"curl.*/api": "api", "curl": "web"})
+
+
+def test_a_missing_header_of_the_proxy_protocol_fails_on_three_nodes(check):
+    with pytest.raises(CheckFailed, match="the first bytes"):
+        check(
+            "guides/ingress#the-clients-address",
+            Setting.THREE_NODES,
+            {"/dev/tcp": b"twenty-bytes-of-text".hex()},
+        )
