@@ -1,6 +1,6 @@
 //! All that controllers can ask of the services.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::projects::Prune;
@@ -9,7 +9,7 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Now;
 use mesita_definitions::{Instance, OperationsUpdate};
 
-use crate::View;
+use crate::{RestoredService, View};
 
 /// One call of a controller. The services do not change during a turn; they carry out its commands afterwards, in order.
 pub struct Turn<'a> {
@@ -38,6 +38,9 @@ pub enum Command {
     ReviveOffers,
     /// In this round, have this agent remove what a project no longer needs.
     Prune(u64, String, Box<Prune>),
+    /// Ask agents for the inputs of a rollback, and pass the answer to
+    /// [`Releases::on_rollback_checked`](crate::Releases::on_rollback_checked).
+    CheckRollback(RollbackInputs),
     /// In this round, pass an order to a node.
     OrderVolumes(u64, Box<VolumeOrder>),
     /// Begin to drain this agent.
@@ -59,6 +62,17 @@ pub enum Command {
 
 /// A change of the replicated state.
 pub(crate) type Proposal = mesita_definitions::Command;
+
+/// What the rollback of a failed release needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RollbackInputs {
+    /// The project.
+    pub project: String,
+    /// The number of the release that has failed.
+    pub release: u64,
+    /// The services that get new containers, by name.
+    pub services: BTreeMap<String, RestoredService>,
+}
 
 /// Instances of an app that end as soon as their successors on certain agents are healthy.
 #[derive(Clone, Debug, PartialEq, Eq)]

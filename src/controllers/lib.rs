@@ -18,12 +18,13 @@ mod replicas;
 mod view;
 
 pub use agents::{AgentAvailability, KnownAgent, Nodes};
-pub use command::{Command, Eviction, Turn};
+pub use command::{Command, Eviction, RollbackInputs, Turn};
 pub use instances::{EndedInstance, Health, InstanceView, describe};
 pub use jobs::Jobs;
 pub use operations::{Operations, Records, Scale};
 pub use plan::plan;
 pub use releases::{
-    OpenRelease, PlannedRelease, Releases, RestoredService, container_name, kept_images, restored_services,
+    InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, container_name, contested_port,
+    kept_images, restored_services,
 };
 pub use view::{Items, ServicesView, View};

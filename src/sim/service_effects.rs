@@ -98,6 +98,11 @@ impl Process {
                     let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
+                Effect::CheckRollback(service::RollbackInputs { project, release, .. }) => {
+                    let verdict = service::InputsVerdict::Complete;
+                    let input = service::Input::RollbackChecked { project, release, verdict };
+                    self.work.push_back(Work::Services(Box::new(input)));
+                }
                 Effect::DrainAgent { agent_id } => self.drain(agent_id),
                 Effect::OrderVolumes { round, order } => {
                     out.push(Output::Order { serial: term.serial, round, order })

@@ -4,10 +4,34 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mesita_api::task_labels::PROJECT;
-use mesita_base::time::seconds_capped;
-use mesita_definitions::{StoppingTasks, project_group};
+use mesita_base::time::{Mono, seconds_capped};
+use mesita_definitions::{DeployClock, StoppingTasks, project_group};
 
+use super::progress::OpenRelease;
 use crate::{InstanceView, View};
+
+/// The time for which a release has waited for instances that use their grace periods, as far as this leader has seen it.
+#[derive(Debug)]
+pub(super) struct GraceTime {
+    start: Mono,
+    clock: DeployClock,
+    total: Duration,
+}
+
+impl GraceTime {
+    pub(super) fn new(now: Mono) -> Self {
+        Self { start: now, clock: DeployClock::new(now), total: Duration::ZERO }
+    }
+
+    pub(super) fn update(&mut self, stopping: &StoppingTasks, now: Mono) {
+        self.total = now.since(self.start).saturating_sub(self.clock.read(stopping, now));
+    }
+
+    /// The time up to the last update.
+    pub(super) fn total(&self) -> Duration {
+        self.total
+    }
+}
 
 impl View {
     /// The old and the surplus tasks that are ending, and for which the change of an app may wait: those of its project, or else
@@ -22,7 +46,16 @@ impl View {
         self.stopping_tasks_of(ids.into_iter())
     }
 
-    pub(super) fn stopping_tasks_of_project(&self, project: &str) -> StoppingTasks {
+    /// The stopping tasks of a release's project, with the grace periods that the release gives them.
+    pub(super) fn stopping_tasks_of_release(&self, release: &OpenRelease) -> StoppingTasks {
+        let mut stopping = self.stopping_tasks_of_project(&release.project);
+        if let Some(seconds) = release.order.stop_timeout_seconds {
+            stopping.values_mut().for_each(|grace_seconds| *grace_seconds = seconds.into());
+        }
+        stopping
+    }
+
+    fn stopping_tasks_of_project(&self, project: &str) -> StoppingTasks {
         self.stopping_tasks_of(self.apps_in(&project_group(project)))
     }
 

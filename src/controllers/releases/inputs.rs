@@ -19,6 +19,19 @@ pub struct RestoredService {
     pub agent_ids: BTreeSet<String>,
 }
 
+/// What the agents say about the inputs of a rollback. Each text names the services that it concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InputsVerdict {
+    /// Each service has an agent that can start it.
+    Complete,
+    /// An agent of an earlier version cannot tell. The rollback goes on with this warning, as it did in that version.
+    Unchecked(String),
+    /// An agent does not answer. It may do so later.
+    Unanswered(String),
+    /// An image or a file is gone.
+    Missing(String),
+}
+
 /// The definitions in a release. A rollback reports those that cannot be read.
 fn services_of(release: &ReleaseRecord) -> impl Iterator<Item = AppSpec> {
     release.definitions.iter().filter_map(|definition| AppSpec::decode(definition).ok())

@@ -98,10 +98,7 @@ impl Releases {
         if std::mem::replace(&mut clock.was_ready, verdict.is_some()) {
             clock.waited.skip_to(now.mono);
         }
-        let mut stopping = view.stopping_tasks_of_project(&release.project);
-        if let Some(seconds) = release.order.stop_timeout_seconds {
-            stopping.values_mut().for_each(|grace_seconds| *grace_seconds = seconds.into());
-        }
+        let stopping = view.stopping_tasks_of_release(release);
         let is_late = clock.waited.read(&stopping, now.mono) >= timeout;
         match verdict {
             None if is_late => Some(Verdict::Failed(view.timeout_failure(release, timeout, now))),

@@ -22,7 +22,7 @@ use super::planning::ReleaseDraft;
 type Route = (String, String);
 
 /// The apps that ask for each route.
-type Claimants = BTreeMap<Route, Vec<Arc<AppSpec>>>;
+type AppsByRoute = BTreeMap<Route, Vec<Arc<AppSpec>>>;
 
 /// The routes that an app asks for.
 pub(super) fn routes_of(app: &AppSpec) -> BTreeSet<Route> {
@@ -32,7 +32,7 @@ pub(super) fn routes_of(app: &AppSpec) -> BTreeSet<Route> {
 
 impl ReleaseDraft<'_> {
     /// Checks the routes of the services that the release starts, and takes those that the request may take.
-    pub(super) fn claim_routes(&mut self) -> Result<(), MarathonError> {
+    pub(super) fn assign_routes(&mut self) -> Result<(), MarathonError> {
         let mut services = self.started_services();
         services.retain(|app| !app.definition.labels.contains_key(REMOVED_BY_RELEASE));
         let is_concerned = |app: &Arc<AppSpec>| {
@@ -44,15 +44,15 @@ impl ReleaseDraft<'_> {
             return Ok(());
         }
         let proxy = self.apps.iter().map(|(_, app)| app).find(|app| is_http_proxy(app)).cloned();
-        let mut claimants = Claimants::new();
+        let mut apps_by_route = AppsByRoute::new();
         for (_, app) in self.apps.iter() {
             for route in routes_of(app) {
-                claimants.entry(route).or_default().push(Arc::clone(app));
+                apps_by_route.entry(route).or_default().push(Arc::clone(app));
             }
         }
         for app in &services {
             self.check_route_labels(app, proxy.as_deref())?;
-            self.claim_routes_of(app, &claimants, proxy.is_some())?;
+            self.assign_routes_of(app, &apps_by_route, proxy.is_some())?;
         }
         Ok(())
     }
@@ -80,20 +80,20 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
-    fn claim_routes_of(
+    fn assign_routes_of(
         &mut self,
         app: &AppSpec,
-        claimants: &Claimants,
+        apps_by_route: &AppsByRoute,
         has_proxy: bool,
     ) -> Result<(), MarathonError> {
-        let mut has_rivals = false;
+        let mut is_contested = false;
         let mut takes_routes = false;
         for (backend, (host, path)) in RequestedRoutes::of(app).routes() {
             let route = (host.to_owned(), path.to_owned());
-            let all = claimants.get(&route).map(Vec::as_slice).unwrap_or_default();
-            let (own, rivals): (Vec<_>, Vec<_>) =
+            let all = apps_by_route.get(&route).map(Vec::as_slice).unwrap_or_default();
+            let (own, other_apps): (Vec<_>, Vec<_>) =
                 all.iter().partition(|one| service_id(one) == service_id(app));
-            has_rivals |= !rivals.is_empty();
+            is_contested |= !other_apps.is_empty();
             let ranks = own.iter().filter_map(|one| self.stored_rank(one, &route));
             let rank = ranks.map(|mut rank| {
                 // The release keeps the service, even if an earlier one was about to remove it.
@@ -101,7 +101,7 @@ impl ReleaseDraft<'_> {
                 rank
             });
             let rank = rank.min();
-            for holder in self.holders(&route, rank, &rivals) {
+            for holder in self.holders(&route, rank, &other_apps) {
                 if self.may_take_routes(app, holder) {
                     takes_routes = true;
                     continue;
@@ -118,7 +118,7 @@ impl ReleaseDraft<'_> {
                 self.warnings.push(problem);
             }
         }
-        let has_outdated_mark = !has_rivals && app.definition.labels.contains_key(ROUTES_TAKEN_AT);
+        let has_outdated_mark = !is_contested && app.definition.labels.contains_key(ROUTES_TAKEN_AT);
         if takes_routes {
             self.relabel(app, ROUTES_TAKEN_AT, Some(self.version_ns.to_string()));
         } else if has_outdated_mark && self.versions.contains_key(app.id()) {
@@ -127,22 +127,22 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
-    /// The rivals that keep a service with this rank from a route, the first one first. A new claim has no rank yet.
+    /// The other apps that keep a service with this rank from a route, the first one first. A new route has no rank yet.
     fn holders<'a>(
         &self,
         route: &Route,
         rank: Option<RouteRank>,
-        rivals: &[&'a Arc<AppSpec>],
+        other_apps: &[&'a Arc<AppSpec>],
     ) -> Vec<&'a AppSpec> {
         let mut holders = Vec::new();
-        for &rival in rivals {
-            let labels = &rival.definition.labels;
-            if labels.contains_key(REMOVED_BY_RELEASE) && project_of(rival) == Some(self.project) {
+        for &app in other_apps {
+            let labels = &app.definition.labels;
+            if labels.contains_key(REMOVED_BY_RELEASE) && project_of(app) == Some(self.project) {
                 continue;
             }
-            let other = self.stored_rank(rival, route);
+            let other = self.stored_rank(app, route);
             if rank.is_none_or(|rank| other.is_some_and(|other| other < rank)) {
-                holders.push((other, &**rival));
+                holders.push((other, &**app));
             }
         }
         holders.sort_by_key(|(rank, _)| (rank.is_none(), *rank));

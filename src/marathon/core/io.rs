@@ -10,6 +10,7 @@ use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_api::volume_orders::{OrderState, VolumeOrder};
 use mesita_api::{marathon, v1};
+use mesita_controllers::{InputsVerdict, RollbackInputs};
 use mesita_definitions::{Command, Deployment, Reply, State};
 
 /// An event that the core reacts to.
@@ -74,6 +75,15 @@ pub enum Input {
         agent_id: String,
         /// Its answer, or why there is none.
         result: Result<Pruned, String>,
+    },
+    /// The result of [`Effect::CheckRollback`].
+    RollbackChecked {
+        /// The project.
+        project: String,
+        /// The number of the release that has failed.
+        release: u64,
+        /// What the agents say.
+        verdict: InputsVerdict,
     },
     /// A node has answered [`Effect::OrderVolumes`], or could not be asked.
     OrderAnswered {
@@ -216,6 +226,8 @@ pub enum Effect {
         /// What stays and what goes.
         request: Box<Prune>,
     },
+    /// Ask agents whether they have the images and files of a rollback; [`Input::RollbackChecked`] follows.
+    CheckRollback(RollbackInputs),
     /// Have the master drain an agent from which all instances have moved away (DRAIN_AGENT).
     DrainAgent {
         /// The agent.

@@ -128,7 +128,10 @@ pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeTa
 pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};
 pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};
 pub use matcher::{Reject, RejectReason};
-pub use mesita_controllers::{AgentAvailability, EndedInstance, KnownAgent, PlannedRelease, describe, plan};
+pub use mesita_controllers::{
+    AgentAvailability, EndedInstance, InputsVerdict, KnownAgent, PlannedRelease, RollbackInputs, describe,
+    plan,
+};
 pub use metrics::ServiceCounters;
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
 pub use pod_tasks::ContainerTask;

@@ -170,6 +170,9 @@ impl Services {
                     |own: &mut Releases, turn: &mut Turn<'_>| own.on_pruned(turn, round, &agent_id, result);
                 self.turn(|all| &mut all.projects, note, now, effects);
             }
+            Input::RollbackChecked { project, release, verdict } => {
+                self.projects.on_rollback_checked(&project, release, verdict);
+            }
             Input::OrderAnswered { round, state } => self.operations.on_order_answered(round, state, now),
             Input::HandedOver { revision } => self.operations.on_handed_over(&self.state, revision),
             Input::Load(sample) => {

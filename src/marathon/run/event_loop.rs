@@ -442,6 +442,7 @@ impl ServiceLoop {
                     let _ = term.proposals.send((seq, Command { time: self.clock.now().wall, change }));
                 }
                 Effect::Prune { round, agent_id, request } => self.prune(term, round, agent_id, *request),
+                Effect::CheckRollback(inputs) => self.check_rollback(term, inputs),
                 Effect::DrainAgent { agent_id } => self.drain_agent(agent_id),
                 Effect::OrderVolumes { round, order } => self.order_volumes(term, round, *order),
                 Effect::SetAvailability { agent_id, drains } => self.set_availability(agent_id, drains),

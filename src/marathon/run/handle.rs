@@ -25,7 +25,7 @@ use mesita_definitions::ProjectAccess;
 use mesita_definitions::Projects;
 use mesita_registry::run::{Registry, run_while_leading};
 use serde_json::json;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};
 use super::machine_ports::MachinePorts;
@@ -63,6 +63,8 @@ pub struct Handle {
     operator: Arc<dyn OperatorApi>,
     ports: Option<MachinePorts>,
     workers: Option<Arc<dyn NodeWorkers>>,
+    /// Held while agents get a list of the images that they must keep.
+    image_lists: Arc<Mutex<()>>,
 }
 
 impl Handle {
@@ -98,7 +100,17 @@ impl Handle {
             secret_keys,
         };
         jobs.spawn("services", run_while_leading(event_loop, registry.clone(), queue, shutdown));
-        Arc::new(Self { requests, readiness, registry, address, secrets, operator, ports, workers })
+        Arc::new(Self {
+            requests,
+            readiness,
+            registry,
+            address,
+            secrets,
+            operator,
+            ports,
+            workers,
+            image_lists: Arc::default(),
+        })
     }
 
     /// Hands the leadership over to another master.
@@ -182,19 +194,22 @@ impl Handle {
         if let (ProjectChange::Apply(apply), Some(ports)) = (&*change, &self.ports) {
             ports.check(apply, self.registry.view().service()).await?;
         }
+        let mut warning = None;
         if matches!(*change, ProjectChange::Rollback(_)) {
-            let receipt: Receipt = serde_json::from_value(call(with(&change, true)).await?.body)
-                .map_err(|error| MarathonError::Unavailable(error.to_string()))?;
-            release_inputs::check_rollback(self.operator.as_ref(), &self.registry.view(), &name, &receipt)
-                .await?;
+            let receipt = receipt_of(call(with(&change, true)).await?)?;
+            let state = self.registry.view();
+            warning = release_inputs::check_rollback(self.operator.as_ref(), &state, &name, &receipt).await?;
             // A release that is recorded meanwhile must not change the target.
             *change = ProjectChange::Rollback(Rollback { release: receipt.restores });
         }
         let response = call(with(&change, is_dry_run)).await?;
         if !is_dry_run && matches!(*change, ProjectChange::Apply(_) | ProjectChange::Rollback(_)) {
-            release_inputs::free_images(&self.operator, self.registry.view(), name);
+            release_inputs::free_images(&self.operator, &self.registry, &self.image_lists, name);
         }
-        Ok(response)
+        let Some(warning) = warning else { return Ok(response) };
+        let mut receipt = receipt_of(response)?;
+        receipt.warnings.push(warning);
+        Ok(Response::ok(json!(receipt)))
     }
 
     async fn answer(
@@ -233,6 +248,11 @@ impl Handle {
         super::estimates::add_sizes(&mut plan, workers).await;
         Ok(Response::ok(json!(plan)))
     }
+}
+
+/// Reads the loop's answer to the change of a project.
+fn receipt_of(response: Response) -> Result<Receipt, MarathonError> {
+    serde_json::from_value(response.body).map_err(|error| MarathonError::Unavailable(error.to_string()))
 }
 
 #[async_trait]

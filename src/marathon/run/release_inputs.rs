@@ -5,18 +5,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::Receipt;
 use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
-use mesita_controllers::{RestoredService, kept_images, restored_services};
+use mesita_controllers::{InputsVerdict, RestoredService, kept_images, restored_services};
 use mesita_registry::core::{Standing, State};
+use mesita_registry::run::Registry;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 /// Time in which an agent must answer. It may have to pull an image, and clients give up after 30 s.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Time for which an automatic rollback asks silent agents again. It covers a slow pull, and the time until the master gives up
+/// a machine that has died.
+pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(120);
+/// Most repetitions of the question in that time.
+const MAX_RETRIES: u32 = 60;
+
 /// The answer of an agent, or why there is none.
-type Answer = Result<MissingInputs, String>;
+type Answer = Result<MissingInputs, ApiError>;
 
 /// The agents of a project that are not known to be down.
 fn reachable_agents(state: &State, project: &str) -> BTreeSet<String> {
@@ -29,18 +39,28 @@ fn reachable_agents(state: &State, project: &str) -> BTreeSet<String> {
 
 async fn ask(operator: &dyn OperatorApi, agent_id: &str, inputs: ReleaseInputs) -> Answer {
     match tokio::time::timeout(ANSWER_TIMEOUT, operator.keep_inputs(agent_id.into(), inputs)).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        Ok(answer) => answer,
+        Err(_) => Err(ApiError::Unavailable(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))),
     }
 }
 
 /// Lets agents free the images that no restorable release has any more, in the background. The next release repeats that.
-pub(super) fn free_images(operator: &Arc<dyn OperatorApi>, state: Arc<State>, project: String) {
-    if state.service().projects().restorable(&project).nth(1).is_none() {
+/// Calls take turns at `order`, and read the releases only then, so that no list of images overtakes a newer one.
+pub(super) fn free_images(
+    operator: &Arc<dyn OperatorApi>,
+    registry: &Registry,
+    order: &Arc<Mutex<()>>,
+    project: String,
+) {
+    if registry.view().service().projects().restorable(&project).nth(1).is_none() {
         return;
     }
     let operator = Arc::clone(operator);
+    let registry = registry.clone();
+    let order = Arc::clone(order);
     tokio::spawn(async move {
+        let _turn = order.lock().await;
+        let state = registry.view();
         let kept_images = kept_images(state.service(), &project);
         let inputs = ReleaseInputs { project: project.clone(), kept_images, needed: BTreeMap::new() };
         let asking = reachable_agents(&state, &project).into_iter().map(async |agent| {
@@ -52,7 +72,8 @@ pub(super) fn free_images(operator: &Arc<dyn OperatorApi>, state: Arc<State>, pr
     });
 }
 
-/// Checks that the machines can start the services of the rollback that a dry run has described.
+/// Checks that the machines can start the services of the rollback that a dry run has described. Returns a warning if some
+/// cannot tell.
 ///
 /// # Errors
 /// An image or a file is gone, or no machine that could have it answers.
@@ -61,8 +82,43 @@ pub(super) async fn check_rollback(
     state: &State,
     project: &str,
     dry_run: &Receipt,
-) -> Result<(), MarathonError> {
+) -> Result<Option<String>, MarathonError> {
     let services = restored_services(state.service(), project, dry_run);
+    let problem = match check_services(operator, state, project, &services).await {
+        InputsVerdict::Complete => return Ok(None),
+        InputsVerdict::Unchecked(warning) => return Ok(Some(warning)),
+        InputsVerdict::Unanswered(problem) => format!("{problem}; try again"),
+        InputsVerdict::Missing(problem) => problem,
+    };
+    let release = dry_run.restores.unwrap_or_default();
+    Err(MarathonError::Exists(format!(
+        "nothing was changed, because release {release} of {project} cannot run: {problem}"
+    )))
+}
+
+/// Repeats a check while agents are silent, for about this period. No user would try an automatic rollback again.
+pub(super) async fn until_answered<F: Future<Output = InputsVerdict>>(
+    period: Duration,
+    mut check: impl FnMut() -> F,
+) -> InputsVerdict {
+    let deadline = Instant::now() + period;
+    loop {
+        match check().await {
+            InputsVerdict::Unanswered(_) if Instant::now() < deadline => {
+                tokio::time::sleep(period / MAX_RETRIES).await
+            }
+            verdict => return verdict,
+        }
+    }
+}
+
+/// Asks the agents of a project whether they can start these services.
+pub(super) async fn check_services(
+    operator: &dyn OperatorApi,
+    state: &State,
+    project: &str,
+    services: &BTreeMap<String, RestoredService>,
+) -> InputsVerdict {
     let kept_images = kept_images(state.service(), project);
     let mut asking = Vec::new();
     for agent in reachable_agents(state, project) {
@@ -79,58 +135,111 @@ pub(super) async fn check_rollback(
         }
     }
     let answers: BTreeMap<String, Answer> = join_all(asking).await.into_iter().collect();
-    let problems: Vec<String> =
-        services.iter().filter_map(|(name, one)| problem(name, one, &answers)).collect();
-    if problems.is_empty() {
-        return Ok(());
-    }
-    let release = dry_run.restores.unwrap_or_default();
-    let problems = problems.join("; ");
-    Err(MarathonError::Exists(format!(
-        "nothing was changed, because release {release} of {project} cannot run: {problems}"
-    )))
+    judge(services, &answers)
 }
 
-/// Why no agent can start a service. `None` if one can, or if all are known to be down: then no instance is left to stop.
-fn problem(name: &str, service: &RestoredService, answers: &BTreeMap<String, Answer>) -> Option<String> {
-    let mut found = None;
-    for answer in service.agent_ids.iter().filter_map(|id| answers.get(id)) {
-        match answer {
-            Ok(missing) => found = Some(format!("{name}: {}", missing.by_service.get(name)?)),
-            Err(problem) => {
-                found.get_or_insert_with(|| {
-                    format!(
-                        "{name}: its machine does not say whether it has the image ({problem}); try again"
-                    )
-                });
-            }
+/// The worst verdict on a service, with the texts of all services that have it.
+fn judge(services: &BTreeMap<String, RestoredService>, answers: &BTreeMap<String, Answer>) -> InputsVerdict {
+    let mut missing = Vec::new();
+    let mut unanswered = Vec::new();
+    let mut unchecked = Vec::new();
+    for (name, service) in services {
+        match judge_service(name, service, answers) {
+            InputsVerdict::Complete => {}
+            InputsVerdict::Unchecked(text) => unchecked.push(text),
+            InputsVerdict::Unanswered(text) => unanswered.push(text),
+            InputsVerdict::Missing(text) => missing.push(text),
         }
     }
-    found
+    if !missing.is_empty() {
+        InputsVerdict::Missing(missing.join("; "))
+    } else if !unanswered.is_empty() {
+        InputsVerdict::Unanswered(unanswered.join("; "))
+    } else if !unchecked.is_empty() {
+        InputsVerdict::Unchecked(unchecked.join("; "))
+    } else {
+        InputsVerdict::Complete
+    }
+}
+
+/// Whether an agent can start a service. If all are known to be down, no instance is left to stop, so nothing is missing.
+fn judge_service(name: &str, service: &RestoredService, answers: &BTreeMap<String, Answer>) -> InputsVerdict {
+    let mut missing = None;
+    let mut unanswered = None;
+    let mut has_earlier_version = false;
+    for answer in service.agent_ids.iter().filter_map(|id| answers.get(id)) {
+        match answer {
+            Ok(inputs) => match inputs.by_service.get(name) {
+                Some(problem) => missing = Some(problem),
+                None => return InputsVerdict::Complete,
+            },
+            Err(ApiError::NotImplemented(_)) => has_earlier_version = true,
+            Err(problem) => unanswered = Some(problem),
+        }
+    }
+    if has_earlier_version {
+        InputsVerdict::Unchecked(format!(
+            "the rollback does not check the image and the files of {name}, because its node runs an earlier version of mesita"
+        ))
+    } else if let Some(problem) = missing {
+        InputsVerdict::Missing(format!("{name}: {problem}"))
+    } else if let Some(problem) = unanswered {
+        InputsVerdict::Unanswered(format!(
+            "{name}: its machine does not say whether it has the image ({problem})"
+        ))
+    } else {
+        InputsVerdict::Complete
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_service_needs_one_agent_that_confirms_its_inputs() {
+    /// The verdict on services, each with the agents that could run it.
+    fn judged(services: &[(&str, &[&str])]) -> InputsVerdict {
         let lacks = |service: &str| {
             Ok(MissingInputs { by_service: [(service.to_owned(), "gone".to_owned())].into() })
         };
         let answers: BTreeMap<String, Answer> = [
             ("lacks".to_owned(), lacks("web")),
             ("has".to_owned(), lacks("db")),
-            ("silent".to_owned(), Err("no answer".to_owned())),
+            ("silent".to_owned(), Err(ApiError::Unavailable("no answer".to_owned()))),
+            ("old".to_owned(), Err(ApiError::NotImplemented(String::new()))),
         ]
         .into();
-        let judged = |agents: &[&str]| {
+        let services = services.iter().map(|(name, agents)| {
             let agent_ids = agents.iter().map(ToString::to_string).collect();
-            problem("web", &RestoredService { inputs: Default::default(), agent_ids }, &answers)
-        };
-        assert_eq!(judged(&["has", "lacks", "silent"]), None);
-        assert_eq!(judged(&["lacks", "silent"]).as_deref(), Some("web: gone"));
-        assert!(judged(&["silent"]).is_some_and(|text| text.contains("(no answer); try again")));
-        assert_eq!(judged(&["down"]), None);
+            (name.to_string(), RestoredService { inputs: Default::default(), agent_ids })
+        });
+        judge(&services.collect(), &answers)
+    }
+
+    #[test]
+    fn a_service_needs_one_agent_that_confirms_its_inputs() {
+        assert_eq!(judged(&[("web", &["has", "lacks", "old", "silent"])]), InputsVerdict::Complete);
+        assert_eq!(judged(&[("web", &["lacks", "silent"])]), InputsVerdict::Missing("web: gone".to_owned()));
+        assert!(
+            matches!(judged(&[("web", &["silent"])]), InputsVerdict::Unanswered(text) if text.contains("no answer"))
+        );
+        assert_eq!(judged(&[("web", &["down"])]), InputsVerdict::Complete);
+    }
+
+    #[test]
+    fn an_agent_of_an_earlier_version_confirms_nothing_and_hides_no_problem_of_another_service() {
+        assert!(
+            matches!(judged(&[("web", &["old"])]), InputsVerdict::Unchecked(text) if text.contains("of web"))
+        );
+        assert!(matches!(judged(&[("db", &["old"]), ("web", &["lacks"])]), InputsVerdict::Missing(_)));
+        assert!(matches!(judged(&[("db", &["old"]), ("web", &["silent"])]), InputsVerdict::Unanswered(_)));
+    }
+
+    #[tokio::test]
+    async fn silent_agents_are_asked_again_for_a_limited_time() {
+        let silent = || InputsVerdict::Unanswered(String::new());
+        let mut verdicts = vec![InputsVerdict::Complete, silent()];
+        let next = || std::future::ready(verdicts.pop().expect("a verdict"));
+        assert_eq!(until_answered(Duration::from_secs(6), next).await, InputsVerdict::Complete);
+        assert_eq!(until_answered(Duration::ZERO, || std::future::ready(silent())).await, silent());
     }
 }

@@ -262,7 +262,7 @@ impl OperatorApi for Handle {
         let text = serde_json::to_string(&InputsCall { release_inputs: Some(inputs) }).map_err(unreadable)?;
         let call = AgentCall { prune: Some(text), ..AgentCall::default() };
         let answer = self.call_agent(agent_id, call, VOLUME_REMOVAL_TIMEOUT).await?;
-        serde_json::from_slice(&answer).map_err(unreadable)
+        missing_inputs(&answer)
     }
 
     async fn explain_offers(&self, framework_id: FrameworkId) -> Result<Vec<OfferRefusal>, ApiError> {
@@ -307,5 +307,30 @@ impl LocalConnector for Handle {
 impl TaskReporter for Handle {
     async fn changed_tasks(&self, begins: bool) -> Result<Vec<DirectoryChange>, ApiError> {
         self.ask(|answer| Request::ChangedTasks { begins, answer }).await?
+    }
+}
+
+/// Reads an agent's answer to [`ReleaseInputs`]. An agent of an earlier version has checked nothing, and answers as to a `Prune`.
+fn missing_inputs(answer: &[u8]) -> Result<MissingInputs, ApiError> {
+    let unreadable = |error: serde_json::Error| ApiError::Internal(error.to_string());
+    let answer: serde_json::Value = serde_json::from_slice(answer).map_err(unreadable)?;
+    if answer.get("byService").is_none() {
+        return Err(ApiError::NotImplemented("the agent runs an earlier version of mesita".to_owned()));
+    }
+    serde_json::from_value(answer).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_of_an_earlier_version_does_not_say_that_nothing_is_missing() {
+        let complete = serde_json::to_vec(&MissingInputs::default()).expect("JSON");
+        assert_eq!(missing_inputs(&complete).expect("an answer"), MissingInputs::default());
+        assert!(matches!(
+            missing_inputs(br#"{"volumes":[],"problems":[]}"#),
+            Err(ApiError::NotImplemented(_))
+        ));
     }
 }

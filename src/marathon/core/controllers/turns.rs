@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use mesita_api::marathon::MarathonError;
-use mesita_api::projects::{FailureCause, Verdict};
+use mesita_api::projects::{FailureCause, ProjectChange, Verdict};
 use mesita_api::transfers::OperationRequest;
 use mesita_api::volume_record::KEY_PREFIX;
 use mesita_base::time::{Now, Timestamp};
-use mesita_controllers::{Command, Operations, Records, Releases, Turn, View};
+use mesita_controllers::{Command, Operations, PlannedRelease, Records, Releases, Turn, View};
 use mesita_definitions::{Instance, OperationsUpdate, ReleaseOrder, State};
 use mesita_registry::core::State as RegistryState;
 use serde_json::Value;
@@ -52,6 +52,7 @@ impl Services {
             Command::Prune(round, agent_id, request) => {
                 effects.push(Effect::Prune { round, agent_id, request })
             }
+            Command::CheckRollback(inputs) => effects.push(Effect::CheckRollback(inputs)),
             Command::OrderVolumes(round, order) => effects.push(Effect::OrderVolumes { round, order }),
             Command::Drain(agent_id) => effects.push(Effect::SetAvailability { agent_id, drains: true }),
             Command::Reactivate(agent_id) => {
@@ -88,6 +89,26 @@ impl Services {
             self.turn(|all| &mut all.projects, |own, turn| own.advance(turn, &release), now, effects);
         }
         self.turn(|all| &mut all.projects, Releases::end_check, now, effects);
+    }
+
+    /// Plans a change that a client requests. Unlike the view, this knows whether the running deployments give way to it.
+    ///
+    /// # Errors
+    /// Those of the view's `plan_release`.
+    pub fn plan_request(
+        &self,
+        state: &State,
+        project: &str,
+        change: &ProjectChange,
+        author: &str,
+        deployment_id: String,
+        now: Timestamp,
+    ) -> Result<PlannedRelease, MarathonError> {
+        let mut planned = self.view().plan_release(state, project, change, author, deployment_id, now)?;
+        if matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn) {
+            planned.plan.force = self.projects.has_only_stale_locks(state, project, &planned.plan, now);
+        }
+        Ok(planned)
     }
 
     /// Ends the releases with a service that none of these agents can run until the user acts.

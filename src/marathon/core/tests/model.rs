@@ -181,6 +181,7 @@ impl Model {
                 Effect::Probe { task_id, index, .. } => self.probes.push((task_id, index)),
                 Effect::CheckReadiness { task_id, .. } => panic!("{task_id} has no readiness check"),
                 Effect::Prune { request, .. } => panic!("there is no project {}", request.project),
+                Effect::CheckRollback(inputs) => panic!("there is no project {}", inputs.project),
                 Effect::DrainAgent { agent_id } => panic!("no operator drains {agent_id}"),
                 effect @ (Effect::OrderVolumes { .. }
                 | Effect::SetAvailability { .. }

@@ -17,8 +17,8 @@ use mesita_base::time::Clock as _;
 use mesita_registry::core::{Change, DeactivationChange, Standing};
 
 use super::{LoopEvent, ServiceLoop, Term};
-use crate::core::Input;
-use crate::run::secrets;
+use crate::core::{Input, RollbackInputs};
+use crate::run::{release_inputs, secrets};
 
 /// How long a node may take to tell its load.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,6 +54,19 @@ impl ServiceLoop {
                 }
             };
             Some(Input::Pruned { round, agent_id, result })
+        });
+    }
+
+    pub(super) fn check_rollback(&self, term: &Term, inputs: RollbackInputs) {
+        let operator = Arc::clone(&self.master.operator);
+        let registry = self.registry.clone();
+        term.await_input(async move {
+            let RollbackInputs { project, release, services } = inputs;
+            let check = || async {
+                release_inputs::check_services(operator.as_ref(), &registry.view(), &project, &services).await
+            };
+            let verdict = release_inputs::until_answered(release_inputs::RETRY_PERIOD, check).await;
+            Some(Input::RollbackChecked { project, release, verdict })
         });
     }
 

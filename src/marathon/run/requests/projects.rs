@@ -106,5 +106,5 @@ fn plan(
         }
     }
     let deployment_id = mesita_base::rng::Rng::new(rand::random()).uuid().to_string();
-    context.core.view().plan_release(context.state, name, &change, author, deployment_id, context.now.wall)
+    context.core.plan_request(context.state, name, &change, author, deployment_id, context.now.wall)
 }

@@ -44,7 +44,7 @@ impl Script {
 
     pub(super) fn try_release(&mut self, change: &ProjectChange) -> Result<Receipt, MarathonError> {
         let id = format!("deployment-{}", self.core.rng.uuid());
-        let planned = self.core.view().plan_release(&self.state, "shop", change, "ada", id, self.now.wall)?;
+        let planned = self.core.plan_request(&self.state, "shop", change, "ada", id, self.now.wall)?;
         self.apply(Command::Put(Box::new(planned.plan)));
         self.commit();
         Ok(planned.receipt)

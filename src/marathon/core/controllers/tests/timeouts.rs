@@ -69,7 +69,7 @@ impl Script {
     fn is_locked(&self) -> bool {
         let change = deploy(&[with("web", &["cmd corrected"])]);
         let id = "next".to_owned();
-        let planned = self.core.view().plan_release(&self.state, "shop", &change, "ada", id, self.now.wall);
+        let planned = self.core.plan_request(&self.state, "shop", &change, "ada", id, self.now.wall);
         assert!(!self.state.deployments().is_empty());
         !planned.expect("a plan").plan.force
     }
@@ -88,6 +88,24 @@ fn a_release_keeps_others_out_only_until_its_time_is_over() {
         let release = script.release(&deploy(&[with("web", &["cmd corrected"])])).release;
         script.start_all();
         assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
+    }
+}
+
+#[test]
+fn a_release_keeps_its_turn_while_an_old_instance_uses_its_grace_period_and_afterwards() {
+    for monitor_ms in [None, Some(1_000)] {
+        let mut script = Script::with_project(&[with("web", &["data /srv/a", "grace 600"])]);
+        let apply =
+            Apply { timeout_seconds: Some(20), monitor_ms, ..request(&[with("web", &["data /srv/a"])]) };
+        script.release(&ProjectChange::Apply(apply));
+        script.run_for(seconds(500));
+        assert!(script.is_locked());
+        script.update(&script.tasks()[0], TaskState::TaskKilled);
+        script.commit();
+        script.run_for(seconds(17));
+        assert!(script.is_locked());
+        script.run_for(seconds(2));
+        assert!(!script.is_locked(), "the client may have given up");
     }
 }
 
