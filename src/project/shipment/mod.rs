@@ -4,10 +4,11 @@
 //! - An image that no registry has gets a name that means exactly this content, such as `web:mesita-0123456789abcdef`.
 //! - A file or folder of the project becomes an archive, which the host path of the volume names.
 //!
-//! So each change of an image or a file is a change of the app. `prepare_secrets` puts the secrets of the project into
+//! So each change of an image or a file is a change of the app. `secrets` puts the secrets of the project into
 //! the store of the cluster, which is encrypted. `mounts` has the paths that stay in place.
 
 mod mounts;
+mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -21,13 +22,11 @@ use mesita_api::docker::{repository, with_tag};
 use mesita_api::interfaces::archives::{DescribeImageRequest, Pull};
 use mesita_api::kept_container::compose_labels;
 use mesita_api::marathon::Parameter;
+use mesita_api::secrets::MAX_SECRET_BYTES;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_client::cluster::target::Target;
-use mesita_client::services::client::MarathonClient;
-use mesita_client::services::secret_value::value_of;
-use mesita_client::services::secrets::store;
 use mesita_client::{ClientError, ProgressDisplay, Reporter, Result};
-use mesita_compose::apps::{HostPathKind, shared_mount, take_secrets_from_store, unpublished_images};
+use mesita_compose::apps::{HostPathKind, shared_mount, unpublished_images};
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
@@ -35,6 +34,8 @@ use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pi
 use serde_json::{Value, json};
 
 use self::mounts::{Delivery, DeploySetting, Mount};
+pub(crate) use self::secrets::prepare_secrets;
+pub use self::secrets::secrets_for_store;
 use crate::cluster_search;
 use crate::local::project_state::ProjectState;
 
@@ -47,16 +48,12 @@ fn returns_from_bucket(project: &Project) -> bool {
     policies.any(|policy| policy.to.starts_with("s3://") && policy.cluster != Some(false))
 }
 
-/// Puts the secrets that the services mount into the store of the cluster.
-///
-/// # Errors
-/// A secret cannot be read, or the store refuses it.
-pub(crate) async fn prepare_secrets(project: &mut Project, target: &Target) -> Result<()> {
-    for (name, content) in take_secrets_from_store(project) {
-        let Some(value) = value_of(content)? else { continue };
-        store(&MarathonClient::new(target)?, &name, &value).await?;
+fn deploy_setting(archives: &ClusterArchives, target: &Target, project: Option<&Project>) -> DeploySetting {
+    DeploySetting {
+        is_on_only_node: !archives.status.has_several_machines && !cluster_search::is_remote(target),
+        allows_host_paths: !archives.status.refuses_host_paths,
+        returns_from_bucket: project.is_some_and(returns_from_bucket),
     }
-    Ok(())
 }
 
 /// What apps need from this machine, on its way to the masters.
@@ -104,11 +101,7 @@ impl<'a> Shipment<'a> {
         target: &Target,
         project: Option<&'a Project>,
     ) -> Result<Self> {
-        let setting = DeploySetting {
-            is_on_only_node: !archives.status.has_several_machines && !cluster_search::is_remote(target),
-            allows_host_paths: !archives.status.refuses_host_paths,
-            returns_from_bucket: project.is_some_and(returns_from_bucket),
-        };
+        let setting = deploy_setting(archives, target, project);
         let mut shipment = Self {
             archives,
             project,
@@ -176,7 +169,15 @@ impl<'a> Shipment<'a> {
         }
         let volumes = app.pointer_mut("/container/volumes").and_then(Value::as_array_mut);
         for volume in volumes.into_iter().flatten() {
-            self.adapt_volume(&service, volume).await?;
+            if self.is_secret_in_place(&service, volume) {
+                self.warnings.push(format!(
+                    "{service} mounts the secret {} in place, because the cluster stores only readable files of at most {} KiB",
+                    volume["containerPath"].as_str().unwrap_or_default(),
+                    MAX_SECRET_BYTES / 1024
+                ));
+            } else {
+                self.adapt_volume(&service, volume).await?;
+            }
         }
         Ok(())
     }
@@ -292,6 +293,11 @@ impl<'a> Shipment<'a> {
             ));
         }
         Ok(!runs)
+    }
+
+    fn is_secret_in_place(&self, service: &str, volume: &Value) -> bool {
+        let container_path = volume["containerPath"].as_str().unwrap_or_default();
+        self.project.is_some_and(|project| secrets::is_in_place(project, service, container_path))
     }
 
     async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<()> {

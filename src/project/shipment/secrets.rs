@@ -1,0 +1,153 @@
+//! Gives the secrets of a project to the store of the cluster, which is encrypted.
+//!
+//! The store takes neither a folder nor a large value, and a command cannot send what its user may not read. Such a secret stays
+//! in place if the command runs on the only node. It never becomes an archive, because the masters do not encrypt those.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use mesita_api::secrets::MAX_SECRET_BYTES;
+use mesita_client::Result;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::secret_value::value_of;
+use mesita_client::services::secrets::store;
+use mesita_compose::apps::take_secrets_from_store;
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::FileContent;
+use mesita_images::archives::ClusterArchives;
+
+use super::deploy_setting;
+use super::mounts::DeploySetting;
+
+/// Puts the secrets that the services mount into the store of the cluster.
+///
+/// # Errors
+/// A secret cannot be read, or the store refuses it.
+pub(crate) async fn prepare_secrets(
+    project: &mut Project,
+    archives: &ClusterArchives,
+    target: &Target,
+) -> Result<()> {
+    for (name, content) in secrets_for_store(project, archives, target) {
+        let Some(value) = value_of(content)? else { continue };
+        store(&MarathonClient::new(target)?, &name, &value).await?;
+    }
+    Ok(())
+}
+
+/// Lets the services get their secrets from the store, except for those that stay in place. Returns what the store must contain.
+pub fn secrets_for_store(
+    project: &mut Project,
+    archives: &ClusterArchives,
+    target: &Target,
+) -> BTreeMap<String, FileContent> {
+    let setting = deploy_setting(archives, target, Some(project));
+    take_for_store(project, setting)
+}
+
+/// Whether a service gets a secret from this machine at a path of its container.
+pub(super) fn is_in_place(project: &Project, service: &str, container_path: &str) -> bool {
+    let mounts = project.services.get(service).into_iter().flat_map(|service| &service.secrets);
+    mounts
+        .filter(|mount| mount.target == container_path)
+        .filter_map(|mount| project.secrets.get(&mount.source))
+        .any(|secret| !matches!(secret.content, FileContent::Stored(_)))
+}
+
+fn take_for_store(project: &mut Project, setting: DeploySetting) -> BTreeMap<String, FileContent> {
+    if !setting.is_on_only_node || !setting.allows_host_paths || setting.returns_from_bucket {
+        return take_secrets_from_store(project);
+    }
+    let all = std::mem::take(&mut project.secrets);
+    let (stored, in_place): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.into_iter().partition(|(_, secret)| fits_store(&secret.content));
+    project.secrets = stored;
+    let contents = take_secrets_from_store(project);
+    project.secrets.extend(in_place);
+    contents
+}
+
+fn fits_store(content: &FileContent) -> bool {
+    match content {
+        FileContent::Stored(_) => true,
+        FileContent::Text(text) => text.len() <= MAX_SECRET_BYTES,
+        FileContent::File(path) => match is_small_file(path) {
+            Ok(is_small) => is_small,
+            // The engine can mount what this user may not read. `prepare_secrets` reports the other errors.
+            Err(error) => error.kind() != io::ErrorKind::PermissionDenied,
+        },
+    }
+}
+
+/// Whether a path is a regular file within the limit of the store. Fails if this user cannot read it.
+fn is_small_file(path: &Path) -> io::Result<bool> {
+    let metadata = path.metadata()?;
+    if !metadata.is_file() || metadata.len() > MAX_SECRET_BYTES as u64 {
+        return Ok(false);
+    }
+    File::open(path).map(|_| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use mesita_client::local::folder;
+    use mesita_compose::reader::Request;
+
+    use super::*;
+
+    const COMPOSE: &str = "
+name: shop
+services:
+  web: { image: web, secrets: [small, large, folder] }
+secrets:
+  small: { file: ./small }
+  large: { file: ./large }
+  folder: { file: ./folder }
+";
+    const ON_NODE: DeploySetting =
+        DeploySetting { is_on_only_node: true, allows_host_paths: true, returns_from_bucket: false };
+
+    /// The secrets of web that stay in place. The store gets all others.
+    fn in_place(setting: DeploySetting) -> Vec<String> {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().join(name);
+        fs::write(path("compose.yaml"), COMPOSE).expect("written");
+        fs::write(path("small"), vec![0; MAX_SECRET_BYTES]).expect("written");
+        fs::write(path("large"), vec![0; MAX_SECRET_BYTES + 1]).expect("written");
+        fs::create_dir(path("folder")).expect("created");
+        let request = Request { current_directory: directory.path().to_owned(), ..Request::default() };
+        let mut project = folder::load(&request).expect("a valid file").project;
+        let stored = take_for_store(&mut project, setting);
+        let mut names = Vec::new();
+        for name in ["small", "large", "folder"] {
+            let stays = is_in_place(&project, "web", &format!("/run/secrets/{name}"));
+            assert_ne!(stays, stored.contains_key(&format!("shop/{name}")), "{name}");
+            if stays {
+                names.push(name.to_owned());
+            }
+        }
+        names
+    }
+
+    #[test]
+    fn a_secret_that_the_store_cannot_take_stays_in_place_on_the_only_node() {
+        assert_eq!(in_place(ON_NODE), ["large", "folder"]);
+        assert!(!fits_store(&FileContent::Text("x".repeat(MAX_SECRET_BYTES + 1))));
+    }
+
+    #[test]
+    fn no_secret_stays_where_a_node_or_a_backup_would_lack_it() {
+        for setting in [
+            DeploySetting { is_on_only_node: false, ..ON_NODE },
+            DeploySetting { allows_host_paths: false, ..ON_NODE },
+            DeploySetting { returns_from_bucket: true, ..ON_NODE },
+        ] {
+            assert_eq!(in_place(setting), [""; 0], "{setting:?}");
+        }
+    }
+}
