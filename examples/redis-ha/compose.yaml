@@ -3,6 +3,9 @@ x-member: &member
   image: redis:7
   restart: always
   init: true
+  # Docker then answers at once that a stopped replica has no address, and asks no DNS server, which may be out of reach.
+  dns_opt: ["ndots:1"]
+  dns_search: ["."]
   deploy: {replicas: 3}
   configs: [member.sh]
   environment: {NAME: "{{.Service.Name}}-{{.Task.Slot}}"}

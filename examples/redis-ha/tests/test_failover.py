@@ -48,3 +48,18 @@ def test_the_primary_hands_its_role_over_before_a_restart(mesita_project):
     mesita_project.wait_healthy(120)
     assert ask(mesita_project) == {"before"}
     assert primary(mesita_project) != old
+
+
+def test_a_primary_that_returns_empty_leaves_its_role_to_a_secondary(mesita_project):
+    ask(mesita_project, "before")
+    old = primary(mesita_project)
+    # The sentinels must not miss it before it is back.
+    for slot in (1, 2, 3):
+        mesita_project.service(f"sentinel-{slot}").exec("redis-cli -p 26379 sentinel set main down-after-milliseconds 15000").check()
+    mesita_project.service(old).exec("rm -r /data/*; redis-cli shutdown nosave now force")
+    deadline = time.monotonic() + 120
+    others = [mesita_project.service(name) for name in REPLICAS if name != old]
+    while not any(other.exec(["redis-cli", "role"]).stdout.startswith("master") for other in others):
+        assert time.monotonic() < deadline, "no secondary has taken over"
+        time.sleep(0.5)
+    assert ask(mesita_project) == {"before"}
