@@ -63,6 +63,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         action="store_true",
         help="only make stand-ins for the images of the examples",
     )
+    parser.add_argument("--list", action="store_true", help="only print the names of the rows")
     return parser.parse_args(arguments)
 
 
@@ -82,6 +83,9 @@ def main(arguments: Sequence[str], all_rows: Sequence[Row] = ROWS, root: Path = 
         return refuse(str(error), EXIT_USAGE)
     if mismatches := find_mismatches(all_rows, sources):
         return refuse("\n".join(mismatches), EXIT_FAILED)
+    if options.list:
+        print("\n".join(row.name for row in rows))
+        return 0
     columns = choose_columns(options.store, options.setting)
     if options.print:
         return conclude(rows, columns, results)

@@ -15,7 +15,9 @@ prefix=$name
 trap cleanup EXIT
 
 install -D "$1" "$program"
-mkdir "$work/tmp"
+# A killed engine leaves temporary files.
+export TMPDIR=$work/tmp
+mkdir "$TMPDIR"
 for host in "${@:2}"; do
     add_host "$host"
     echo "address $host ${address[$host]}"

@@ -64,6 +64,11 @@ class Project(ABC):
         instances: list[dict[str, Any]] = self.query(f"ps {service}")["instances"]
         return instances
 
+    def verdicts(self) -> list[str | None]:
+        """Returns the outcome of each release from the first to the last, or None while it is open."""
+        releases = sorted(self.query("releases")["releases"], key=lambda release: release["number"])
+        return [(release.get("verdict") or {}).get("outcome") for release in releases]
+
     def get(self, service: str, port: int) -> str:
         return self.run(f"{CURL} http://{self.address(service, port)}/")
 
@@ -89,6 +94,7 @@ class Project(ABC):
     def describe(self) -> None:
         """Writes the state of the services to the log, which also gets the errors of these commands."""
         self.attempt("timeout 30 mesita ps --all")
+        self.attempt("timeout 30 mesita volume ls")
         self.attempt("timeout 30 mesita logs --all --tail 60 --timestamps")
 
     def remove(self) -> None:
@@ -124,7 +130,7 @@ class IsolatedProject(Project):
         )
         wait_for_line(self._holder, "started")
         pairs = [line.partition("=") for line in self._holder.text().splitlines()]
-        prefixes = ("MESITA_ADDR", "MESITA_SERVICE_", "COMPOSE_PROJECT_NAME")
+        prefixes = ("MESITA_ADDR", "MESITA_READY", "MESITA_SERVICE_", "COMPOSE_PROJECT_NAME")
         self._exported = {name: value for name, _, value in pairs if name.startswith(prefixes)}
         self.name = self._exported["COMPOSE_PROJECT_NAME"]
         return self._holder.text()
@@ -134,6 +140,12 @@ class IsolatedProject(Project):
 
     def address(self, service: str, port: int) -> str:
         return self._exported[f"MESITA_SERVICE_{service.upper()}_{port}"]
+
+    def ingress_addresses(self) -> list[str]:
+        url = json.loads(self._exported["MESITA_READY"]).get("ingress")
+        if url is None:
+            raise CheckFailed("MESITA_READY does not say where the ingress of a test listens")
+        return [url.removeprefix("http://").rstrip("/")]
 
     def _stop(self) -> None:
         if self._holder is not None:
@@ -160,14 +172,11 @@ class DevProject(Project):
         process = self.spawn(f"mesita dev --agents 3 {self.flags}")
         wait_for_line(process, "Ctrl-C stops everything.*")
         if (self.folder / "compose.yaml").exists():
-            eventually(self._expect_running)
+            eventually(self._expect_released)
         return process.text()
 
-    def _expect_running(self) -> None:
-        statuses = {service["status"] for service in self.query("ps")["services"]}
-        expect_equal(
-            "the states of the services", statuses - {"scheduled", "completed"}, {"running"}
-        )
+    def _expect_released(self) -> None:
+        expect_equal("the verdicts of the releases", self.verdicts(), ["succeeded"])
 
     @contextmanager
     def without(self, replica: str) -> Iterator[None]:

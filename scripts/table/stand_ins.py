@@ -52,6 +52,7 @@ STAND_INS = {
         """
         echo postgres:x:999:999::/var/lib/postgresql:/bin/sh >>/etc/passwd
         echo postgres:x:999: >>/etc/group
+        rmdir /var/run && ln -s /run /var/run
         install -d -o postgres -g postgres /data /run/postgresql /var/lib/postgresql
         # This compiles the modules once. The user postgres could not store the result.
         python3 -c 'import click, etcd, http.server, psycopg2, yaml'

@@ -195,7 +195,7 @@ def test_one_node_must_refuse_the_placement_for_its_rule(check, answer):
 
 def test_a_recipe_is_declared_as_the_guide_has_it(check):
     project = check("guides/backups#databases/3", Setting.ONE_NODE, RESTORE)
-    assert "\n        before: redis-cli" in (project.folder / "compose.yaml").read_text()
+    assert "\n        # Redis" in (project.folder / "compose.yaml").read_text()
 
 
 @pytest.mark.parametrize(

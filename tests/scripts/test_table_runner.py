@@ -243,6 +243,15 @@ def test_a_word_chooses_a_row_or_a_group_but_not_a_longer_name(checkout):
     assert len(checkout.ran) == 3
 
 
+def test_the_list_for_ci_has_each_example_or_fails(checkout):
+    checkout.add_example("shop")
+    assert checkout.run("--list", "examples") == 0
+    assert checkout.table == "examples/shop\n"
+    checkout.write("examples/new/compose.yaml")
+    assert checkout.run("--list", "examples") == 1
+    assert checkout.ran == []
+
+
 def test_an_unknown_row_is_refused_with_the_known_ones(checkout):
     checkout.add_example("shop")
     assert checkout.run("examples/shp") == 2

@@ -82,7 +82,7 @@ def check_declaration(cell: Cell) -> None:
     project = cell.open_project("postgres:15", name="shop")
     endpoint = f"http://{project.lab.addresses[CLIENT]}:{STORE_PORT}"
     project.write_compose(cell.source.yaml.replace("https://s3.example", endpoint), additions)
-    project.run(cell.source.command("mesita volume backup-key"))
+    create_key(cell, project)
     project.run(f"{STORE_LOGIN}; {cell.source.command('printf %s')}")
     project.start()
     project.lab.call("start_store")
@@ -101,8 +101,14 @@ def check_recipe(recipe: Recipe, cell: Cell) -> None:
         declaration + textwrap.indent(cell.source.yaml, " " * 8),
         {"services": {"db": recipe.service}},
     )
+    create_key(cell, project)
     project.start()
     back_up_and_restore(project, recipe, f"mesita volume backup {project.name}_data")
+
+
+def create_key(cell: Cell, project: Project) -> None:
+    """A cluster gets one key, so only the first row of a column creates it."""
+    project.run(f"cd; test -e recovery.key || {cell.source.command('mesita volume backup-key')}")
 
 
 def back_up_and_restore(project: Project, recipe: Recipe, backup_command: str) -> None:
@@ -125,7 +131,7 @@ def back_up_and_restore(project: Project, recipe: Recipe, backup_command: str) -
     project.run(backup_command)
     expect_equal("the start of the database after the backup", start_of_database(), started)
     if "verify_command" in (project.folder / "compose.yaml").read_text():
-        eventually(expect_verified)
+        expect_verified()
     ask(recipe.insert)
     expect_equal("the rows before the restore", ask(recipe.count), "2")
     project.run(f"mesita volume restore {volume} --yes")

@@ -59,9 +59,7 @@ def check_rollback(cell: Cell) -> None:
         "the exit code of the broken release", project.attempt(command).code, EXIT_DEPLOYMENT_FAILED
     )
     expect_equal("the answer after the rollback", project.get("web", 8000), "version-1")
-    releases = sorted(project.query("releases")["releases"], key=lambda release: release["number"])
-    verdicts = [release["verdict"]["outcome"] for release in releases]
-    expect_equal("the verdicts", verdicts, ["succeeded", "failed", "succeeded"])
+    expect_equal("the verdicts", project.verdicts(), ["succeeded", "failed", "succeeded"])
 
 
 def check_placement(cell: Cell) -> None:

@@ -22,9 +22,10 @@ def check_routes(cell: Cell) -> None:
     build_image(project, "shop-api", web_dockerfile("api", port=8000))
     project.write_compose(cell.source.yaml, {"services": {}})
     project.start()
+    addresses = project.ingress_addresses()
 
     def expect_answers() -> None:
-        for address in project.ingress_addresses():
+        for address in addresses:
             request = f"{CURL} --header 'Host: shop.example.com' http://{address}"
             answers = [project.run(request + path) for path in ("/", "/api/", "/apiary/")]
             expect_equal(f"the answers of {address}", answers, ["web", "api", "web"])
