@@ -77,8 +77,16 @@ for previous in cb493cc1 50f317f; do
     check "upgrade-$previous" "$shop" "scripts/upgrade.sh $previous"
     check "upgrade-laptop-$previous" "$hosts image=busybox" "scripts/upgrade-laptop.sh $previous"
 done
-check tutorial "$hosts openssl pebble weed image=patroni:3" scripts/tutorial.sh
-check tutorial-one-server "$hosts openssl pebble weed ssh sshd image=postgres:15 image=python:3.11" 'scripts/tutorial.sh one-server'
+# Each column of the table is a check, and a cell that could not run fails it. The columns of nodes also follow the tutorials for servers.
+table="$hosts wget openssl pebble weed ssh sshd"
+for image in busybox python:3.11 redis:7 postgres:15 patroni:3 mariadb:10.11 mongo:7 sqlite:local; do table+=" image=$image"; done
+for store in classic containerd; do
+    [ "$store" = classic ] || table+=' variable=MESITA_DOCKERD_PATH'
+    for setting in test up dev one-node three-nodes; do
+        check "table-$store-$setting" "$table" \
+            "PYTHONPATH=target/pytest scripts/run_table.py --store $store --setting $setting --results $results/table.json"
+    done
+done
 check server "$packaging root ip debootstrap qemu-system-x86_64 qemu-img ssh psql curl jq image=postgres:15 image=busybox" \
     "scripts/release.sh $results/packages; scripts/server.sh $results/packages"
 
