@@ -4,6 +4,9 @@ x-member: &member
   pull_policy: never
   restart: always
   init: true
+  # Docker then answers at once that a stopped replica has no address, and asks no DNS server, which may be out of reach.
+  dns_opt: ["ndots:1"]
+  dns_search: ["."]
 
 services:
   web:
