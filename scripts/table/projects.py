@@ -208,6 +208,11 @@ class NodeProject(Project):
     def _start(self) -> str:
         return self.attempt("mesita deploy").checked().text
 
+    def _stop(self) -> None:
+        # Only a laptop kills the services when a short timeout has passed.
+        if (self.folder / "compose.yaml").exists():
+            self.run("mesita down --volumes --yes")
+
     @contextmanager
     def without(self, replica: str) -> Iterator[None]:
         host = self.instances(replica)[0]["node"]
