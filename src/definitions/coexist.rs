@@ -3,11 +3,13 @@
 use std::path::{Component, Path, PathBuf};
 
 use mesita_api::archives::SnapshotPath;
+use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::docker::{self, MountSource, Parameter};
 use mesita_api::marathon::App;
-use mesita_api::task_labels::SERVICE;
+use mesita_api::task_labels::{ONE_OFF, PROJECT, SERVICE};
 
 use super::AppSpec;
+use super::routes::RequestedRoutes;
 
 /// Data on a machine that the instances of an app use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +97,18 @@ pub fn shared_data<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
     Some(&shared.name)
 }
 
+/// The [`shared_data`] for which the old instance ends first. There is none if the user wants the new one to start first anyway.
+#[must_use]
+pub fn contested_data<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
+    shared_data(old, new).filter(|_| !new.overlaps_on_data())
+}
+
+/// The data or the address that an instance of `new` must not use beside one of `old`.
+#[must_use]
+pub fn contested_data_or_address<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
+    contested_data(old, new).or_else(|| shared_address(old, new))
+}
+
 /// Like [`shared_data`], but only data that all instances use together. Each instance has its own volumes for the rest.
 #[must_use]
 pub fn commonly_used_data<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
@@ -141,6 +155,52 @@ pub(super) fn fixed_addresses_of<'a>(parameters: impl Iterator<Item = &'a Parame
 pub fn shared_address<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
     let shared = new.fixed_addresses.iter().find(|address| old.fixed_addresses.contains(address))?;
     Some(&shared.address)
+}
+
+impl AppSpec {
+    /// Whether the user wants new instances to start first. The order of updates decides also for rollbacks, so that these
+    /// change no container's way to its clients.
+    #[must_use]
+    pub fn starts_first(&self) -> bool {
+        self.order_of_updates() == Some(UpdateOrder::StartFirst)
+    }
+
+    /// Whether the user wants several instances of a service to run at the same time.
+    #[must_use]
+    pub fn asks_for_overlap(&self) -> bool {
+        let stopped_scale = self.kept.as_ref().and_then(|kept| kept.stopped_scale);
+        let has_replicas =
+            stopped_scale.unwrap_or(self.definition.instances) > 1 || self.deploy.autoscale.is_some();
+        self.is_service() && self.replica.is_none() && (self.starts_first() || has_replicas)
+    }
+
+    /// Whether the ingress leads to a service, and nothing but its address would keep it from starting first.
+    #[must_use]
+    pub fn is_stateless_web_service(&self) -> bool {
+        self.is_service()
+            && self.replica.is_none()
+            && self.order_of_updates().is_none()
+            && self.fixed_ports().next().is_none()
+            && shared_data(self, self).is_none()
+            && self.has_route()
+    }
+
+    /// Whether the app asks the ingress for a route to one of its ports.
+    #[must_use]
+    pub fn has_route(&self) -> bool {
+        RequestedRoutes::of(self).routes().next().is_some()
+    }
+
+    fn order_of_updates(&self) -> Option<UpdateOrder> {
+        self.deploy.update?.order
+    }
+
+    /// Whether the app is a service of a project, and no one-off task.
+    #[must_use]
+    pub fn is_service(&self) -> bool {
+        let labels = &self.definition.labels;
+        labels.contains_key(PROJECT) && !labels.contains_key(ONE_OFF)
+    }
 }
 
 /// Whether the instances of an app write to data on the machine that they run on.

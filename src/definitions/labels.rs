@@ -14,6 +14,19 @@ use mesita_api::{jobs, releases};
 
 use super::ids;
 
+/// The labels that no container depends on. A release that changes only these keeps the containers of a service.
+pub const CLUSTER_ONLY_LABELS: [&str; 9] = [
+    BACKUPS,
+    DEPLOY_POLICY,
+    jobs::SCHEDULE,
+    KEPT_CONTAINER,
+    releases::FAILURE_ACTION,
+    releases::MONITOR,
+    DEPENDS_ON,
+    crate::routes::REMOVED_BY_RELEASE,
+    crate::routes::ROUTES_TAKEN_AT,
+];
+
 /// When the framework starts an ended task again. A lost machine is not an end: the task always starts elsewhere.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestartPolicy {

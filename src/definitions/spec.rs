@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_api::deploy_policy::{DeployPolicy, UpdateOrder, UpdatePolicy};
+use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy, UpdateOrder, UpdatePolicy};
 use mesita_api::docker::Parameter;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, UpgradeStrategy};
@@ -230,6 +230,17 @@ impl AppSpec {
     #[must_use]
     pub fn replica_set_id(&self) -> Option<&str> {
         self.replica.as_ref().and_then(|_| crate::ids::replica_set(self.id()))
+    }
+
+    /// The definition without the number of replicas that its service has, which says nothing about this one.
+    #[must_use]
+    pub fn without_replica_count(&self) -> App {
+        let mut app = self.definition.clone();
+        if self.deploy.numbered_replicas.is_some() {
+            let policy = DeployPolicy { numbered_replicas: None, ..self.deploy.clone() };
+            app.labels.insert(DEPLOY_POLICY.to_owned(), serde_json::json!(policy).to_string());
+        }
+        app
     }
 
     /// The options of the app's Docker container.

@@ -326,6 +326,9 @@ fn a_renamed_service_and_a_renamed_project_get_their_host_without_a_gap() {
     let remedy = format!("--take-routes-from {}", shop.name);
     let (is_success, said) = typed(&deploy);
     assert!(!is_success && said.contains(&remedy), "{said}");
+    let dry_run = format!("{deploy} {remedy} --dry-run --addr {master}");
+    let plan = shop.says(&Vec::from_iter(dry_run.split(' ')));
+    assert!(plan.contains("1 created") && !plan.contains("would not accept"), "{plan}");
     let rename = || {
         works(&format!("{deploy} {remedy}"));
         works(&deploy);

@@ -3,12 +3,12 @@
 use clap::Args;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit, Result};
-use mesita_definitions::routes::TAKES_ROUTES_FROM;
 use mesita_project::app_files;
 use mesita_project::apply::{self, DeploymentPlan};
 use mesita_project::sources::no_definitions;
 use serde_json::json;
 
+use super::plan;
 use crate::interaction::signals;
 use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
@@ -51,18 +51,21 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     let definitions = arguments.sources.to_sources().read()?;
     if definitions.is_empty() {
-        return Err(no_definitions("deploy"));
+        return Err(no_definitions(if arguments.dry_run { "plan" } else { "deploy" }));
     }
     if arguments.take_routes_from.is_some() && !definitions.are_compose() {
         return Err(ClientError::usage("only a compose project can take routes from another one"));
+    }
+    let route_source = arguments.take_routes_from.as_deref();
+    if arguments.dry_run {
+        let plan = Box::pin(plan::of_definitions(definitions, route_source, global)).await?;
+        return printer.report(&plan.report()).map(|()| Exit::Ok);
     }
     let target =
         Box::pin(apply::running_cluster(&definitions, arguments.timeout, &global.cluster, &printer)).await?;
     let mut plan = DeploymentPlan::new(definitions, Some(&target), &printer).await?;
     (plan.rollout.rolls_back, plan.rollout.monitor) = (arguments.rollback, arguments.monitor);
-    if let Some(source) = &arguments.take_routes_from {
-        plan.apps.iter_mut().for_each(|app| app["labels"][TAKES_ROUTES_FROM] = json!(source));
-    }
+    plan::take_routes(&mut plan.apps, route_source);
     let services = MarathonClient::new(&target)?;
     let sent = plan.send(&services, arguments.force, arguments.timeout, &printer).await?;
     let (ids, change) = (app_files::ids(&plan.apps), &sent.change);

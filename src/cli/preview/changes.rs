@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::deploy_policy::UpdateOrder;
-use mesita_api::ingress;
 use mesita_api::marathon::{App, Container, Detail, HealthCheck, Parameter};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART};
-use mesita_definitions::{AppSpec, SERVICE_PORTS, shared_address, shared_data};
+use mesita_definitions::{AppSpec, CLUSTER_ONLY_LABELS, SERVICE_PORTS, contested_data, shared_address};
 use serde_json::{Value, json};
 
 use super::summary::ServiceSummary;
@@ -30,35 +29,38 @@ pub(crate) struct FieldChange {
     old: Option<String>,
     /// The new value. None if the field is removed, and empty if the value must not be shown.
     new: Option<String>,
+    /// Whether running instances can stay as they are.
+    keeps_instances: bool,
 }
 
 impl FieldChange {
     /// A field with these texts. `None` if the definition does not have it, and empty if the value must not be shown.
     pub(crate) fn new(field: String, old: Option<String>, new: Option<String>) -> Self {
-        Self { field, old, new }
+        let keeps_instances = field == INSTANCES;
+        Self { field, old, new, keeps_instances }
     }
 
     /// The image has the same name as before, but was built or pulled again.
     pub(crate) fn of_rebuilt_image(name: &str) -> Self {
         let new = Some(format!("{name}, built again"));
-        Self { field: "image".to_owned(), old: Some(name.to_owned()), new }
+        Self::new("image".to_owned(), Some(name.to_owned()), new)
     }
 
     /// The definition is the same, but a secret or config has another content.
     pub(crate) fn of_changed_content() -> Self {
         let hidden = Some(String::new());
-        Self { field: "content of a secret or config".to_owned(), old: hidden.clone(), new: hidden }
+        Self::new("content of a secret or config".to_owned(), hidden.clone(), hidden)
     }
 
     /// The service restarts, because it follows one that gets new instances.
     pub(crate) fn of_restarted_dependency(name: &str) -> Self {
         let new = Some(format!("{name}, restarted"));
-        Self { field: "depends_on".to_owned(), old: Some(name.to_owned()), new }
+        Self::new("depends_on".to_owned(), Some(name.to_owned()), new)
     }
 
     /// Whether running instances must be replaced for this change.
     pub(crate) fn replaces_instances(&self) -> bool {
-        self.field != INSTANCES
+        !self.keeps_instances
     }
 
     fn kind(&self) -> &'static str {
@@ -113,6 +115,23 @@ fn differing_parts(old: &str, new: &str) -> (String, String) {
 
 /// The fields that differ between the definition that runs and a new one.
 pub(crate) fn compare(old: &App, new: &App) -> Vec<FieldChange> {
+    // The replicas that come or go show a change of their number.
+    let [mut old, mut new] = [old, new].map(|app| AppSpec::new(app.clone()).without_replica_count());
+    let mut changes = changed_fields(&old, &new);
+    // A release keeps the containers where `/v2` would replace them.
+    if new.labels.contains_key(PROJECT) {
+        for app in [&mut old, &mut new] {
+            app.labels.retain(|name, _| !CLUSTER_ONLY_LABELS.contains(&name.as_str()));
+        }
+        let of_containers = changed_fields(&old, &new);
+        for change in &mut changes {
+            change.keeps_instances |= of_containers.iter().all(|other| other.field != change.field);
+        }
+    }
+    changes
+}
+
+fn changed_fields(old: &App, new: &App) -> Vec<FieldChange> {
     let old = without_chosen_ports(old, new);
     let new = App { generated_ports: Vec::new(), ..new.clone() };
     if old == new {
@@ -121,13 +140,12 @@ pub(crate) fn compare(old: &App, new: &App) -> Vec<FieldChange> {
     let (old, new) = (Fields::of(&old), Fields::of(&new));
     let names: BTreeSet<&String> = old.0.keys().chain(new.0.keys()).collect();
     let changed = names.into_iter().filter(|name| old.0.get(*name) != new.0.get(*name));
-    let changes: Vec<FieldChange> = changed
-        .map(|name| FieldChange { field: name.clone(), old: old.text(name), new: new.text(name) })
-        .collect();
+    let changes: Vec<FieldChange> =
+        changed.map(|name| FieldChange::new(name.clone(), old.text(name), new.text(name))).collect();
     if changes.is_empty() {
         // Only the order of flags differs. The framework replaces the instances all the same.
         let value = Some(String::new());
-        return vec![FieldChange { field: "definition".to_owned(), old: value.clone(), new: value }];
+        return vec![FieldChange::new("definition".to_owned(), value.clone(), value)];
     }
     changes
 }
@@ -149,7 +167,11 @@ pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
     if !new.has_default_strategy() {
         return Some("as its upgradeStrategy says".to_owned());
     }
-    if let Some(data) = shared_data(&old, &new).filter(|_| !new.overlaps_on_data()) {
+    if let Some(replica) = &new.replica {
+        let order = if replica.has_primary { ", the primary last" } else { "" };
+        return Some(format!("in place, one replica at a time{order}"));
+    }
+    if let Some(data) = contested_data(&old, &new) {
         return Some(format!("in place, the old instance ends first: both use {data}"));
     }
     if let Some(address) = shared_address(&old, &new) {
@@ -160,11 +182,7 @@ pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
         return Some("in place, the old instance ends first: its order is stop-first".to_owned());
     }
     // Only the cluster knows what its proxy can take over, and its dry run has the warnings.
-    let is_service = new.definition.labels.contains_key(PROJECT);
-    let has_route = new.definition.labels.contains_key(&ingress::labels::name(0, ingress::labels::VHOST));
-    let asks_for_proxy =
-        order.is_some() || new.instances() > 1 || has_route && new.fixed_ports().next().is_none();
-    if is_service && asks_for_proxy {
+    if new.asks_for_overlap() || new.is_stateless_web_service() {
         return Some("on a node, the new instance starts first, unless a warning says why not".to_owned());
     }
     let taken = new.fixed_ports().find(|port| old.fixed_ports().any(|other| port.collides(&other)));
@@ -172,7 +190,7 @@ pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
         Some(port) => {
             format!("in place, unless another machine has room: both use port {} of the host", port.number)
         }
-        None if is_service => {
+        None if new.is_service() => {
             "in place if other services on its machine know its address; otherwise the new instance starts first"
                 .to_owned()
         }
@@ -403,6 +421,40 @@ mod tests {
         let named = app(&container("x", &[], 80, 9_000));
         assert_eq!(texts(&chosen, &named), ["ports changed"]);
         assert_eq!(texts(&named, &open), ["ports changed"]);
+    }
+
+    #[test]
+    fn what_only_the_cluster_reads_replaces_no_container() {
+        let replica = |count: u32, needs: &str, mode: &str| {
+            let labels = json!({
+                PROJECT: "notes", DEPENDS_ON: needs,
+                "mesita/deploy": json!({ "numberedReplicas": count }).to_string(),
+                "mesita/replica": json!({ "service": "db", "slot": 1, "hasPrimary": true }).to_string(),
+            });
+            app(&json!({ "id": "/notes/db-1", "labels": labels, "env": { "MODE": mode } }))
+        };
+        let old = replica(3, "etcd-1", "a");
+        let replaced = |new: &App| replacement(&old, new, &compare(&old, new));
+        assert_eq!(texts(&old, &replica(5, "etcd-1", "a")), [""; 0]);
+        let waits_for_more = replica(3, "etcd-1,etcd-2", "a");
+        assert_eq!(texts(&old, &waits_for_more), ["depends_on: etcd-1 -> etcd-1,etcd-2"]);
+        assert_eq!(replaced(&waits_for_more), None);
+        let told = replaced(&replica(5, "etcd-1", "b"));
+        assert_eq!(told.as_deref(), Some("in place, one replica at a time, the primary last"));
+    }
+
+    #[test]
+    fn a_route_to_any_port_lets_a_web_service_start_first() {
+        let service = |image: &str| {
+            let mappings = json!([{ "containerPort": 9000 }, { "containerPort": 80 }]);
+            let labels = json!({ PROJECT: "notes", "HAPROXY_1_VHOST": "notes.example.com" });
+            app(
+                &json!({ "labels": labels, "container": { "docker": { "image": image }, "portMappings": mappings } }),
+            )
+        };
+        let (old, new) = (service("x:1"), service("x:2"));
+        let told = replacement(&old, &new, &compare(&old, &new)).expect("a new image");
+        assert!(told.starts_with("on a node, the new instance starts first"), "{told}");
     }
 
     #[test]

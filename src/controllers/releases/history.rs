@@ -40,11 +40,22 @@ impl ReleaseDraft<'_> {
                 (Some(true), Some(false)) => differences.push("schedule resumed".to_owned()),
                 _ => {}
             }
-            if *action != ServiceAction::Keep || !differences.is_empty() {
-                changes.insert(name.clone(), ServiceChange { action: *action, differences });
+            let mut action = *action;
+            if action == ServiceAction::Recreate && after.is_some_and(|app| self.keeps_all_instances(app)) {
+                action = ServiceAction::Keep;
+                differences.push("keeps running".to_owned());
+            }
+            if action != ServiceAction::Keep || !differences.is_empty() {
+                changes.insert(name.clone(), ServiceChange { action, differences });
             }
         }
         changes
+    }
+
+    /// Whether a rollback leaves all instances of a service running, because the update that it undoes has not reached them.
+    fn keeps_all_instances(&self, app: &AppSpec) -> bool {
+        let survivors = self.survivors.iter().filter(|one| one.app_id == app.id()).count();
+        survivors >= app.instances().max(1) && survivors == self.view.live_instances(app.id()).count()
     }
 
     /// The definitions of all services after the release. Empty unless a rollback should be able to return to it.
@@ -88,7 +99,13 @@ pub(super) fn differences(before: &AppSpec, after: &AppSpec) -> Vec<String> {
     if scale_of(before) != scale_of(after) {
         found.push(format!("instances {} to {}", scale_of(before), scale_of(after)));
     }
-    let (before, after) = (comparable(&before.definition), comparable(&after.definition));
+    if let (Some(old), Some(new)) = (before.deploy.numbered_replicas, after.deploy.numbered_replicas)
+        && old != new
+    {
+        found.push(format!("replicas {old} to {new}"));
+    }
+    let before = comparable(&before.without_replica_count());
+    let after = comparable(&after.without_replica_count());
     for key in changed_keys(&before, &after) {
         match key {
             "env" | "labels" | "container" => {

@@ -11,13 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::forwarding::{Forwarding, ProxyAbility};
-use mesita_api::ingress::labels;
 use mesita_api::service_names::network_names;
-use mesita_api::task_labels::{NETWORKS, NetworkSettings, ONE_OFF, PROJECT, SERVICE, networks};
+use mesita_api::task_labels::{NETWORKS, NetworkSettings, SERVICE, networks};
 use mesita_base::id::NodeId;
-use mesita_definitions::{AppSpec, HostPort, Protocols, shared_data};
+use mesita_definitions::{AppSpec, HostPort, Protocols};
 
 use super::service_names::MAX_COMPARED_AGENTS;
 use super::state::Services;
@@ -68,14 +66,14 @@ impl Services {
     /// Whether the names of a service lead to the proxy of the only node.
     pub(super) fn forwards_names(&self, app: &AppSpec) -> bool {
         self.has_one_node
-            && (asks_for_overlap(app) || is_stateless_web_service(app))
+            && (app.asks_for_overlap() || app.is_stateless_web_service())
             && self.proxy_ability() == ProxyAbility::Full
             && has_only_plain_networks(app)
     }
 
     /// Whether the instances of a service share its published ports on one machine, because the proxy listens there.
     pub fn shares_ports(&self, app: &AppSpec) -> bool {
-        if !asks_for_overlap(app) || !has_forwardable_ports(app) || self.offered_port(app).is_some() {
+        if !app.asks_for_overlap() || !has_forwardable_ports(app) || self.offered_port(app).is_some() {
             return false;
         }
         match self.proxy_ability() {
@@ -94,7 +92,7 @@ impl Services {
 
     /// Why other containers may know the addresses of an app's containers. `None` if they know the proxy's, or none.
     pub(super) fn direct_address(&self, app: &AppSpec) -> Option<DirectAddress> {
-        if !self.has_one_node || !is_service(app) || self.forwards_names(app) {
+        if !self.has_one_node || !app.is_service() || self.forwards_names(app) {
             return None;
         }
         if is_named_in_external_network(app) {
@@ -111,48 +109,11 @@ impl Services {
         }
         // The user has asked for the overlap, and no service says that it is a client.
         let is_dependency = |other: &AppSpec| other.depends_on.iter().any(|one| one.app_id == app.id());
-        if self.nodes.have_names() && starts_first(app) && !self.neighbours(app.id()).any(is_dependency) {
+        if self.nodes.have_names() && app.starts_first() && !self.neighbours(app.id()).any(is_dependency) {
             return None;
         }
         Some(DirectAddress::NoProxy)
     }
-}
-
-fn is_service(app: &AppSpec) -> bool {
-    let labels = &app.definition.labels;
-    labels.contains_key(PROJECT) && !labels.contains_key(ONE_OFF)
-}
-
-/// The order of updates decides also for rollbacks, so that these change no container's way to its clients.
-fn order(app: &AppSpec) -> Option<UpdateOrder> {
-    app.deploy.update?.order
-}
-
-pub(super) fn starts_first(app: &AppSpec) -> bool {
-    order(app) == Some(UpdateOrder::StartFirst)
-}
-
-/// Whether the user wants several instances of a service to run at the same time.
-pub(super) fn asks_for_overlap(app: &AppSpec) -> bool {
-    let stopped_scale = app.kept.as_ref().and_then(|kept| kept.stopped_scale);
-    let has_replicas =
-        stopped_scale.unwrap_or(app.definition.instances) > 1 || app.deploy.autoscale.is_some();
-    is_service(app) && app.replica.is_none() && (starts_first(app) || has_replicas)
-}
-
-/// Whether the ingress leads to a service, and nothing but its address would keep it from starting first.
-fn is_stateless_web_service(app: &AppSpec) -> bool {
-    is_service(app)
-        && app.replica.is_none()
-        && order(app).is_none()
-        && app.fixed_ports().next().is_none()
-        && shared_data(app, app).is_none()
-        && has_route(app)
-}
-
-pub(super) fn has_route(app: &AppSpec) -> bool {
-    let all = app.definition.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    labels::read(all).iter().flatten().any(|backend| backend.routes().next().is_some())
 }
 
 /// Whether a service has fixed ports, and the proxy can listen on all of them in the place of the engine.

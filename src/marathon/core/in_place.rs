@@ -30,8 +30,8 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
 use mesita_controllers::KnownAgent;
 use mesita_definitions::{
-    AppSpec, HostPort, Instance, State, commonly_used_data, ids, shared_address, shared_data,
-    uses_host_paths, writes_to_host,
+    AppSpec, HostPort, Instance, State, commonly_used_data, contested_data_or_address, ids, shared_address,
+    shared_data, uses_host_paths, writes_to_host,
 };
 
 use super::deploy::TargetVersion;
@@ -204,7 +204,7 @@ impl Services {
             // The new instance may start on another machine than the old one if only its volume must be free.
             let is_sure = |old: &Arc<AppSpec>| {
                 let is_needed = || self.direct_address(&target.app).is_some();
-                (shared_by_both(old, &target.app).is_some() || is_needed())
+                (contested_data_or_address(old, &target.app).is_some() || is_needed())
                     && (target.app.has_exclusive_volume() || target.app.fits_in_place_of(old))
             };
             makes_room(instance, status) || status.app.as_ref().is_some_and(is_sure)
@@ -326,8 +326,9 @@ impl Services {
     /// Why old instances of an app end before new ones start, if they do.
     pub(super) fn replacement_reason(&self, id: &str) -> Option<String> {
         let target = self.target_version(id).filter(|target| self.replaces_in_place(id, target))?;
-        let shared =
-            |status: &InstanceStatus| shared_by_both(status.app.as_ref()?, &target.app).map(str::to_owned);
+        let shared = |status: &InstanceStatus| {
+            contested_data_or_address(status.app.as_ref()?, &target.app).map(str::to_owned)
+        };
         let path = self.old_instances(id, target.replace_before_ns).find_map(|(_, status)| shared(status));
         let why = match path {
             Some(path) => format!("both use {path}"),
@@ -383,11 +384,6 @@ impl Services {
         );
         Some(RejectReason::UnfulfilledConstraint.because(details))
     }
-}
-
-/// The data or the address that keeps an old and a new instance from running on one machine.
-fn shared_by_both<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
-    shared_data(old, new).filter(|_| !new.overlaps_on_data()).or_else(|| shared_address(old, new))
 }
 
 /// Whether the framework may end old instances of an app before it starts new ones.

@@ -22,12 +22,13 @@ use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::apps::{ImageFacts, Mapped, app_id};
 use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
+use mesita_definitions::routes::TAKES_ROUTES_FROM;
 use mesita_definitions::{AppSpec, check_reserved, needed_secrets};
 use mesita_images::archives::ClusterArchives;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
 use mesita_project::rollout::Rollout;
-use mesita_project::shipment::Shipment;
+use mesita_project::shipment::{Shipment, secrets_for_store};
 use mesita_project::sources::{Definitions, no_definitions};
 use mesita_project::{app_files, orphans};
 use serde_json::{Value, json};
@@ -50,10 +51,19 @@ pub(crate) struct Plan {
 
 /// Compares the definitions with what runs.
 pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<DeploymentPlan> {
-    let mut definitions = sources.to_sources().read()?;
+    let definitions = sources.to_sources().read()?;
     if definitions.is_empty() {
         return Err(no_definitions("plan"));
     }
+    Box::pin(of_definitions(definitions, None, global)).await
+}
+
+/// The same for definitions that are read already. Their services may take the routes of the project `route_source`.
+pub(crate) async fn of_definitions(
+    mut definitions: Definitions,
+    route_source: Option<&str>,
+    global: &Global,
+) -> Result<DeploymentPlan> {
     let (project, policy) = (definitions.project()?, definitions.orphans());
     let pods = definitions.take_pods();
     let cluster = ComparedCluster::find(&project, global).await?;
@@ -74,8 +84,9 @@ pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<Deploy
         let apps: Vec<&App> = wanted.iter().map(|(_, app)| app).chain(pods.settings()).collect();
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
         let apps = wanted.iter().map(|(_, app)| json!(app)).chain(pods.documents());
-        let apps: Vec<Value> = apps.collect();
+        let mut apps: Vec<Value> = apps.collect();
         restarts = cluster.restarts(&apps).await?;
+        take_routes(&mut apps, route_source);
         match Box::pin(rollout.dry_run(&cluster.client, &apps)).await {
             Ok(Some(receipt)) => {
                 warnings.extend(receipt.warnings);
@@ -97,7 +108,7 @@ pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<Deploy
         let action = decided.as_ref().and_then(|actions| actions.get(&service.summary.name));
         // The cluster learns of changed secrets only when the deployment stores them.
         if let Some(action) = action.filter(|_| machines.changed_secrets.is_empty()) {
-            service.action = shown_action(*action);
+            follow_cluster(service, *action);
         }
     }
     services.extend(pods);
@@ -109,6 +120,22 @@ pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<Deploy
     }
     let address = cluster.map(|cluster| cluster.address);
     Ok(DeploymentPlan { project, address, services, warnings, rebuilds })
+}
+
+/// Lets apps take the routes of another project, if the user names one.
+pub(super) fn take_routes(apps: &mut [Value], source: Option<&str>) {
+    if let Some(source) = source {
+        apps.iter_mut().for_each(|app| app["labels"][TAKES_ROUTES_FROM] = json!(source));
+    }
+}
+
+/// Lets the answer of the cluster overrule the comparison, which only explains it.
+fn follow_cluster(service: &mut PlannedService, action: ServiceAction) {
+    service.action = shown_action(action);
+    if !matches!(action, ServiceAction::Recreate | ServiceAction::Restart) {
+        service.changes.retain(|change| !change.replaces_instances());
+        service.replacement = None;
+    }
 }
 
 fn shown_action(action: ServiceAction) -> Action {
@@ -245,7 +272,7 @@ impl Nodes {
         let (mut project, mut own_secrets) = (None, Vec::new());
         let mut changed_secrets = BTreeSet::new();
         if let Some(loaded) = &mut definitions.compose {
-            for (name, content) in apps::take_secrets_from_store(&mut loaded.project) {
+            for (name, content) in secrets_for_store(&mut loaded.project, &archives, &target) {
                 if cluster.client.has_other_secret(&name, content).await? {
                     changed_secrets.insert(name.clone());
                 }
@@ -441,6 +468,28 @@ mod tests {
         assert_eq!(actions("old"), [Action::Unchanged; 4]);
         assert_eq!(actions("new"), [Action::Changed, Action::Changed, Action::Changed, Action::Unchanged]);
         assert_eq!(planned("new")[2].changes[0].text(), "depends_on: /x/vpn -> /x/vpn, restarted");
+    }
+
+    #[test]
+    fn a_service_that_the_cluster_keeps_is_not_called_replaced() {
+        let app = |command: &str| -> App {
+            serde_json::from_value(json!({ "id": "/shop/db-1", "cmd": command })).expect("an app")
+        };
+        for (action, is_replaced) in [
+            (ServiceAction::Keep, false),
+            (ServiceAction::Scale, false),
+            (ServiceAction::Start, false),
+            (ServiceAction::Recreate, true),
+        ] {
+            let mut service =
+                planned(ServiceSummary::default(), &app("a"), Some(&app("b")), &Restarts::default());
+            follow_cluster(&mut service, action);
+            assert_eq!(
+                [service.replacement.is_some(), !service.changes.is_empty()],
+                [is_replaced; 2],
+                "{action:?}"
+            );
+        }
     }
 
     #[test]

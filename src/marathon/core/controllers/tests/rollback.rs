@@ -276,6 +276,24 @@ fn a_rollback_keeps_the_instance_that_the_failed_release_has_not_replaced() {
 }
 
 #[test]
+fn a_rollback_calls_no_service_replaced_that_the_failed_release_has_not_reached() {
+    let services = |version: &str| {
+        let db = ServiceDefinition { inputs: version.to_owned(), ..service("db", 1, "") };
+        [db, web(version, &[("mesita/depends-on", "db=started")])]
+    };
+    let mut script = Script::with_project(&services("1"));
+    script.core.has_copy_records = true;
+    let old = script.tasks_of("/shop/web");
+    script.release(&deployment(&services("2"), true));
+    script.launch_all();
+    let release = script.deploy(&rollback(Some(1)));
+    assert_eq!(script.tasks_of("/shop/web"), old);
+    let change = &script.shown(release).changes["web"];
+    assert_eq!(change.action, mesita_api::projects::ServiceAction::Keep);
+    assert_eq!(change.differences, ["cmd", "keeps running"]);
+}
+
+#[test]
 fn a_rollback_keeps_no_instance_that_follows_a_replaced_service() {
     let services = |version: &str| {
         let db = ServiceDefinition { inputs: version.to_owned(), ..service("db", 1, "") };
