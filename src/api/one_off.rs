@@ -45,6 +45,8 @@ pub fn task_definition(service: &Value, suffix: &str) -> Value {
     if let Some(labels) = app["labels"].as_object_mut() {
         labels.remove(HEALTH);
         labels.remove(SCHEDULE);
+        // The task has no role, and gets neither the clients nor the ports of the replicas.
+        labels.remove(crate::replicas::REPLICA);
         labels.remove(crate::backup_policy::BACKUPS);
         // A deployment of the others must not run the task again.
         if let Some(Value::String(needed)) = labels.get_mut(DEPENDS_ON) {

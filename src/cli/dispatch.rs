@@ -116,10 +116,7 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
         Command::Projects => show(projects::projects(global).await?),
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
-        Command::Deploy(deploy::Deploy { sources, dry_run: true, .. })
-        | Command::Plan(plan::Plan { sources }) => {
-            show(Box::pin(plan::plan(&sources, global)).await?.report())
-        }
+        Command::Plan(arguments) => show(Box::pin(plan::plan(&arguments.sources, global)).await?.report()),
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global)).await,
         Command::Releases(flags) => show(releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {
@@ -128,9 +125,7 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
         Command::Job(command) => Box::pin(job::job(command, &target().await?, printer)).await,
         Command::Ps(arguments) => Box::pin(list_services(&arguments, global, &target().await?)).await,
         Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?)).await,
-        Command::Scale(arguments) => {
-            show(Box::pin(scale::scale(arguments, &target().await?, printer)).await?)
-        }
+        Command::Scale(arguments) => show(Box::pin(scale::scale(arguments, global, &target().await?)).await?),
         Command::Restart(arguments) => {
             show(Box::pin(restart::restart(arguments, &target().await?, printer)).await?)
         }

@@ -18,7 +18,7 @@ use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
 use tokio::sync::Notify;
 
-use super::link_checks::{self, LinkFaults};
+use super::link_checks::{self, CheckedFault, LinkFaults};
 use super::table::{FaultEntry, FaultTable};
 
 /// Interval between checks whether a project with faults was deleted. Without such faults there are no checks.
@@ -251,10 +251,10 @@ impl SharedFaults {
 
     async fn break_project(&self, fault: Fault) -> Result<ActiveFault, ApiError> {
         let links = self.links()?;
-        let release = link_checks::check(&*self.services, &fault).await?;
+        let CheckedFault { release, replicas } = link_checks::check(&*self.services, &fault).await?;
         let (active, replaced) = self.table().admit(fault.clone(), SystemClock::new().now().wall)?;
         // The new fault comes first, so that the link never works in between.
-        links.add(active.id, fault).await.map_err(|error| match error {
+        links.add(active.id, fault, replicas).await.map_err(|error| match error {
             // The engine has failed. Clients would take the status 503 for a cluster without a leader.
             ApiError::Unavailable(problem) => ApiError::Internal(problem),
             other => other,

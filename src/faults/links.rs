@@ -19,6 +19,7 @@
 //!
 //! A fault applies to the addresses of the containers in their common networks. It does not apply to multicast. A host
 //! outside the project has no relay, so the container's relay takes both directions (`core::netlink::detour`).
+//! The same holds for the addresses at which the proxy stands for a service with a primary.
 //! A container that starts under a fault gets its relay a moment later.
 //! Until then its peers hold their answers, if they know its address (`core::address_pool`), but its datagrams arrive.
 
@@ -26,6 +27,7 @@ use std::sync::{Arc, OnceLock};
 
 use mesita_api::ApiError;
 use mesita_api::faults::{Fault, LinkPackets};
+use mesita_api::replicas::Replica;
 use mesita_docker::containerizer::DataOwner;
 use tokio::sync::{mpsc, oneshot};
 
@@ -59,12 +61,13 @@ impl LinkFaults {
     }
 
     /// Adds a fault of a link or a volume, and returns when it is in effect. It also applies to containers that start later.
+    /// `replicas` are those of its project that have identities.
     ///
     /// # Errors
     /// [`ApiError::Invalid`] if the volume has no size, or the services have no link. [`ApiError::NotImplemented`]
     /// on a platform without relays. [`ApiError::Unavailable`] if the engine fails, or after [`LinkFaults::stop`].
-    pub async fn add(&self, id: u64, fault: Fault) -> Result<(), ApiError> {
-        self.ask(|reply| Command::Add(id, fault, reply)).await
+    pub async fn add(&self, id: u64, fault: Fault, replicas: Vec<Replica>) -> Result<(), ApiError> {
+        self.ask(|reply| Command::Add(id, fault, replicas, reply)).await
     }
 
     /// The packets that a fault in effect has hit.

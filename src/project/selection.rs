@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::NetworkMode;
 use mesita_compose::reader::{Project, needed_services};
@@ -15,7 +16,7 @@ pub fn select(project: &mut Project, named: &[String], has_dependencies: bool) {
     }
     let kept = match has_dependencies {
         true => needed_services(&project.services, named),
-        false => named.iter().cloned().collect(),
+        false => ReplicaSets::of_files(project).expand(named).into_iter().collect(),
     };
     keep_link_names(project);
     for (name, mut service) in std::mem::take(&mut project.services) {

@@ -10,6 +10,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder::{self, ProjectChoice, ReadFiles};
 use mesita_client::local::project::Project;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::PullPolicy;
@@ -122,7 +123,24 @@ impl Definitions {
     /// # Errors
     /// The compose file has mistakes.
     pub fn of_service(name: &str, has_dependencies: bool) -> Result<Option<Self>> {
-        let mut request = folder::request()?;
+        Self::read_service(folder::request()?, name, has_dependencies)
+    }
+
+    /// The definitions of `count` replicas of a service with templates, and of the services that they depend on. `None` if the
+    /// current folder has no files of this project, or if they define no such service.
+    ///
+    /// # Errors
+    /// The compose file has mistakes, or a service cannot have so many replicas.
+    pub fn of_replicas(project: &str, name: &str, count: u32) -> Result<Option<Self>> {
+        let request = Request { replica_counts: [(name.to_owned(), count)].into(), ..folder::request()? };
+        let has_replicas = |files: &mesita_compose::reader::Project| {
+            files.name == project && ReplicaSets::of_files(files).contains(name)
+        };
+        let read = Self::read_service(request, name, true)?;
+        Ok(read.filter(|definitions| definitions.compose_project().is_some_and(has_replicas)))
+    }
+
+    fn read_service(mut request: Request, name: &str, has_dependencies: bool) -> Result<Option<Self>> {
         if !folder::has_compose_file(&request) {
             return Ok(None);
         }
@@ -131,8 +149,7 @@ impl Definitions {
             request.project_name = folder::meant()?.name;
         }
         let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() })?.project;
-        folder::refuse_replica_set(&defined, name)?;
-        if !defined.services.contains_key(name) && !defined.disabled_services.contains_key(name) {
+        if !defines(&defined, name) {
             return Ok(None);
         }
         // This also activates the profiles of the service.
@@ -272,7 +289,7 @@ impl Definitions {
             return Ok(apps);
         };
         if let Some(loaded) = &mut self.compose {
-            shipment::prepare_secrets(&mut loaded.project, target).await?;
+            shipment::prepare_secrets(&mut loaded.project, archives, target).await?;
         }
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
         let remote = Some(archives).filter(|_| cluster_search::is_remote(target));
@@ -330,11 +347,14 @@ fn means_service(word: &Path, request: &Request) -> bool {
     let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok();
     let name = word.to_string_lossy();
     match defined.map(|loaded| loaded.project) {
-        Some(project) => {
-            project.services.contains_key(&*name) || project.disabled_services.contains_key(&*name)
-        }
+        Some(project) => defines(&project, &name),
         None => (!request.files.is_empty() || folder::has_compose_file(request)) && !has_definitions(word),
     }
+}
+
+/// Whether a project has a service with this name, enabled or not.
+fn defines(project: &mesita_compose::reader::Project, name: &str) -> bool {
+    project.any_service(name).is_some() || ReplicaSets::of_files(project).contains(name)
 }
 
 /// Whether a file may have definitions of any kind.

@@ -7,14 +7,18 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::ops::RangeInclusive;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::Docker;
+use mesita_api::replicas::{ROLE_RETRY_INTERVAL, ROLE_TIMEOUT};
 use mesita_docker::engine::{ReadContainers as _, explain, is_absent};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
+
+use super::remote::RemoteProject;
 
 /// The first port of the first range. Agents have the ports from 20000, and the kernel those from 32768.
 const FIRST_PORT: u16 = 10_000;
@@ -48,43 +52,55 @@ impl PortRange {
         })
     }
 
-    /// Lets the engine publish the ports of an app in this range. With ports of the agent, a container that gets another one
-    /// would be replaced, and an agent among many has only ten.
-    pub(super) fn give_to(&self, app: &mut Value) {
-        let Some(mappings) = app.pointer_mut("/container/portMappings").and_then(Value::as_array_mut) else {
-            return;
-        };
-        let flags = std::mem::take(mappings).into_iter().map(|mapping| {
-            let (port, protocol) = (&mapping["containerPort"], mapping["protocol"].as_str().unwrap_or("tcp"));
-            json!({ "key": "publish", "value": format!("127.0.0.1:{}-{}:{port}/{protocol}", self.first, self.last) })
-        });
-        if let Some(parameters) =
-            app.pointer_mut("/container/docker/parameters").and_then(Value::as_array_mut)
-        {
-            parameters.extend(flags);
-        }
+    /// The first and the last port.
+    pub(super) fn ports(&self) -> RangeInclusive<u16> {
+        self.first..=self.last
     }
+}
+
+/// Lets the engine publish the ports of an app in a [`PortRange`]. With ports of the agent, a container that gets another one
+/// would be replaced, and an agent among many has only ten.
+pub(super) fn publish_in(ports: &RangeInclusive<u16>, app: &mut Value) {
+    let Some(mappings) = app.pointer_mut("/container/portMappings").and_then(Value::as_array_mut) else {
+        return;
+    };
+    let flags = std::mem::take(mappings).into_iter().map(|mapping| {
+            let (port, protocol) = (&mapping["containerPort"], mapping["protocol"].as_str().unwrap_or("tcp"));
+            json!({ "key": "publish", "value": format!("127.0.0.1:{}-{}:{port}/{protocol}", ports.start(), ports.end()) })
+        });
+    if let Some(parameters) = app.pointer_mut("/container/docker/parameters").and_then(Value::as_array_mut) {
+        parameters.extend(flags);
+    }
+}
+
+/// Where the connections to an address go.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Upstream {
+    /// The container with this name, which need not exist yet.
+    Container(String),
+    /// The replica of this service that its clients get when the connection begins.
+    Replicas(String),
 }
 
 /// Passes connections on to the containers of a project.
 #[derive(Debug)]
 pub(super) struct Forwarder {
-    client: Docker,
+    remote: RemoteProject,
     /// Runs the listeners, also while the test blocks its own thread.
     runtime: Handle,
-    /// The addresses, by the name of the container and its port.
-    addresses: Mutex<BTreeMap<(String, u16), SocketAddr>>,
+    /// The addresses, by their upstream and its port.
+    addresses: Mutex<BTreeMap<(Upstream, u16), SocketAddr>>,
 }
 
 impl Forwarder {
-    pub(super) fn new(client: Docker, runtime: Handle) -> Self {
-        Self { client, runtime, addresses: Mutex::default() }
+    pub(super) fn new(remote: RemoteProject, runtime: Handle) -> Self {
+        Self { remote, runtime, addresses: Mutex::default() }
     }
 
-    /// The address for a TCP port of the container with this name, which need not exist yet.
-    pub(super) fn address(&self, container: &str, port: u16) -> io::Result<SocketAddr> {
+    /// The address for a TCP port of a container.
+    pub(super) fn address(&self, upstream: Upstream, port: u16) -> io::Result<SocketAddr> {
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (container.to_owned(), port);
+        let key = (upstream, port);
         if let Some(address) = addresses.get(&key) {
             return Ok(*address);
         }
@@ -92,7 +108,7 @@ impl Forwarder {
         listener.set_nonblocking(true)?;
         let (address, _context) = (listener.local_addr()?, self.runtime.enter());
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        self.runtime.spawn(accept(listener, self.client.clone(), key.clone()));
+        self.runtime.spawn(accept(listener, self.remote.clone(), key.clone()));
         addresses.insert(key, address);
         Ok(address)
     }
@@ -119,33 +135,55 @@ pub(super) async fn present_address(
     Ok(number.map(|number: u16| (Ipv4Addr::LOCALHOST, number).into()))
 }
 
-async fn accept(listener: tokio::net::TcpListener, client: Docker, (container, port): (String, u16)) {
+async fn accept(listener: tokio::net::TcpListener, remote: RemoteProject, (upstream, port): (Upstream, u16)) {
     loop {
         let mut near = match listener.accept().await {
             Ok((near, _)) => near,
             Err(error) => {
-                tracing::debug!(%error, "a connection to {container} was not accepted");
+                tracing::debug!(%error, "a connection to {upstream:?} was not accepted");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let (client, container) = (client.clone(), container.clone());
+        let (remote, upstream) = (remote.clone(), upstream.clone());
         tokio::spawn(async move {
-            if let Err(error) = forward(&mut near, &client, &container, port).await {
+            if let Err(error) = Box::pin(forward(&mut near, &remote, &upstream, port)).await {
                 // A reset tells the client that something went wrong. An ordinary end would look like an empty answer.
                 let is_reset = near.set_zero_linger().is_ok();
-                tracing::debug!(%error, is_reset, "a connection to {container} has ended");
+                tracing::debug!(%error, is_reset, "a connection to {upstream:?} has ended");
             }
         });
     }
 }
 
-async fn forward(near: &mut TcpStream, client: &Docker, container: &str, port: u16) -> io::Result<()> {
-    let address = present_address(client, container, &format!("{port}/tcp")).await?;
+async fn forward(
+    near: &mut TcpStream,
+    remote: &RemoteProject,
+    upstream: &Upstream,
+    port: u16,
+) -> io::Result<()> {
+    let container = match upstream {
+        Upstream::Container(name) => name.clone(),
+        Upstream::Replicas(service) => {
+            let replica = tokio::time::timeout(ROLE_TIMEOUT, serving_replica(remote, service)).await??;
+            format!("{}-{replica}-1", remote.name())
+        }
+    };
+    let address = present_address(&remote.engine.client, &container, &format!("{port}/tcp")).await?;
     let mut far = TcpStream::connect(address.ok_or(io::ErrorKind::ConnectionRefused)?).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     tokio::io::copy_bidirectional(near, &mut far).await.map(drop)
+}
+
+/// Waits until a service has a replica for its clients, as the proxy does.
+async fn serving_replica(remote: &RemoteProject, service: &str) -> io::Result<String> {
+    loop {
+        if let Some(replica) = remote.replicas().await.map_err(io::Error::other)?.serving(service) {
+            return Ok(replica);
+        }
+        tokio::time::sleep(ROLE_RETRY_INTERVAL).await;
+    }
 }
 
 #[cfg(test)]

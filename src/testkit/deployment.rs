@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate, ServiceDefinition};
-use mesita_compose::reader::Loaded;
+use mesita_client::Reporter;
 use mesita_project::release::service_name;
 use serde_json::json;
 
 use super::addresses::Forwarder;
+use super::definitions::TestDefinitions;
 use super::error::ProjectError;
 use super::health::{self, HealthStep};
 use super::remote::{RemoteProject, selection};
@@ -21,13 +22,10 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const POLLS_PER_RETRY: u64 = 50;
 
 /// A project that a test has deployed.
-#[derive(Debug)]
 pub(super) struct Deployment {
     pub(super) remote: RemoteProject,
-    /// The project after its isolation.
-    pub(super) loaded: Loaded,
-    /// The request that has started it.
-    pub(super) apply: Apply,
+    pub(super) definitions: Mutex<Arc<TestDefinitions>>,
+    pub(super) reporter: Arc<dyn Reporter + Send>,
     /// The limit for operations that have none of their own.
     pub(super) timeout: Duration,
     pub(super) forwarder: Forwarder,
@@ -42,6 +40,15 @@ impl Deployment {
         if self.is_removed.load(Ordering::Acquire) { Err(ProjectError::Removed) } else { Ok(&self.remote) }
     }
 
+    /// What the project runs now.
+    pub(super) fn definitions(&self) -> Arc<TestDefinitions> {
+        Arc::clone(&self.definitions.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn set_definitions(&self, definitions: Arc<TestDefinitions>) {
+        *self.definitions.lock().unwrap_or_else(PoisonError::into_inner) = definitions;
+    }
+
     pub(super) fn signalled(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.signalled.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -54,13 +61,14 @@ impl Deployment {
 
     /// The request that gives services these numbers of containers, and leaves the present ones alone.
     pub(super) fn scaled(&self, scales: &BTreeMap<String, u32>, goal: Goal) -> ProjectChange {
-        let services = self.apply.services.iter().filter_map(|service| {
+        let apply = &self.definitions().apply;
+        let services = apply.services.iter().filter_map(|service| {
             let mut scaled =
                 ServiceDefinition { recreate: Recreate::Never, stays_completed: true, ..service.clone() };
             scaled.app["instances"] = json!(scales.get(service_name(service))?);
             Some(scaled)
         });
-        ProjectChange::Apply(Apply { services: services.collect(), goal, ..self.apply.clone() })
+        ProjectChange::Apply(Apply { services: services.collect(), goal, ..apply.clone() })
     }
 
     /// See `Project::wait_healthy`.
@@ -78,11 +86,17 @@ impl Deployment {
 
     /// Keeps the services that are not healthy yet in `waiting`.
     async fn poll_health(&self, waiting: &mut Vec<String>) -> Result<(), ProjectError> {
+        let definitions = self.definitions();
         let has_check = |service: &&ServiceDefinition| service.app["healthChecks"].get(0).is_some();
-        let checked =
-            self.apply.services.iter().filter(has_check).map(|one| service_name(one).to_owned()).collect();
+        let checked = definitions
+            .apply
+            .services
+            .iter()
+            .filter(has_check)
+            .map(|one| service_name(one).to_owned())
+            .collect();
         let client = self.remote.client()?;
-        let apps = Vec::from_iter(self.apply.services.iter().map(|service| service.app.clone()));
+        let apps = Vec::from_iter(definitions.apply.services.iter().map(|service| service.app.clone()));
         let (mut revived, mut polls) = (BTreeSet::new(), 0_u64);
         loop {
             let mut status = client.status().await?.ok_or(ProjectError::Removed)?;

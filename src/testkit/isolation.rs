@@ -82,7 +82,12 @@ fn publish_ports(project: &mut Project, published: &[(String, u16)]) {
         let ports = wanted.entry(network_owner(project, name).to_owned()).or_default();
         ports.extend(networking.ports.iter().map(|port| (port.container_port, port.protocol)));
         ports.extend(networking.exposed_ports.iter().map(|port| (port.container_port, port.protocol)));
-        ports.extend(published.iter().filter(|(own, _)| own == name).map(|(_, port)| (*port, Protocol::Tcp)));
+        ports.extend(
+            published
+                .iter()
+                .filter(|(own, _)| own == name || service.is_replica_of(own))
+                .map(|(_, port)| (*port, Protocol::Tcp)),
+        );
     }
     for (name, service) in &mut project.services {
         let has_ports = !matches!(

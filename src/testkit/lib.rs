@@ -18,6 +18,7 @@
 mod addresses;
 pub mod checkpoint;
 mod command;
+mod definitions;
 mod deployment;
 mod error;
 pub mod explore;

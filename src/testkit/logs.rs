@@ -67,8 +67,11 @@ impl Service {
     ) -> Result<String, ProjectError> {
         let remote = self.deployment.remote()?;
         let searching = async {
-            let services = Some([self.name().to_owned()].into());
-            let subjects = Subjects { services, number: self.replica, ..Subjects::default() };
+            let subjects = Subjects {
+                services: Some(self.services()),
+                number: self.choice().number,
+                ..Subjects::default()
+            };
             let past = LogRange { since: mark.since, ..LogRange::default() };
             let mut monitor = Monitor::follow(&remote.engine, subjects, Some(past)).await?;
             loop {

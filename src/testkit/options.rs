@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesita_client::local::folder::{self, DiskFiles};
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_compose::reader::{FileError, Files, Loaded, Request};
 use mesita_project::selection::select;
 
@@ -35,6 +36,8 @@ pub struct ProjectOptions {
     env_files: Vec<PathBuf>,
     project_directory: Option<PathBuf>,
     pub(super) published: Vec<(String, u16)>,
+    /// As in [`Request::replica_counts`].
+    pub(super) replica_counts: BTreeMap<String, u32>,
     pub(super) timeout: Duration,
 }
 
@@ -51,6 +54,7 @@ impl ProjectOptions {
             env_files: Vec::new(),
             project_directory: None,
             published: Vec::new(),
+            replica_counts: BTreeMap::new(),
             timeout: DEFAULT_TIMEOUT,
         }
     }
@@ -126,6 +130,7 @@ impl ProjectOptions {
             environment,
             profiles: self.profiles.clone(),
             services: self.services.clone(),
+            replica_counts: self.replica_counts.clone(),
             env_files: self.env_files.clone(),
             project_directory: self.project_directory.clone(),
             ..Request::default()
@@ -133,8 +138,9 @@ impl ProjectOptions {
         let mut loaded = folder::load_from(&request, &texts)?;
         select(&mut loaded.project, &self.services, true);
         let services = &loaded.project.services;
-        let mut named = self.services.iter().chain(self.published.iter().map(|(service, _)| service));
-        if let Some(name) = named.find(|name| !services.contains_key(*name)) {
+        let named = self.services.iter().chain(self.published.iter().map(|(service, _)| service));
+        let named = ReplicaSets::of_files(&loaded.project).expand(&Vec::from_iter(named.cloned()));
+        if let Some(name) = named.iter().find(|name| !services.contains_key(*name)) {
             return Err(ProjectError::NoSuchService {
                 name: name.clone(),
                 known: services.keys().cloned().collect(),

@@ -1,15 +1,17 @@
 //! The project of a test.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_api::faults::{Fault, LinkPeer};
 use mesita_api::projects::{Goal, ProjectStatus};
 
 use super::checkpoint::{self, RestoreScope};
+use super::definitions::TestDefinitions;
 use super::deployment::Deployment;
 use super::error::ProjectError;
 use super::faults::{self, Link, Outage};
@@ -24,6 +26,8 @@ pub struct Project {
     deployment: SharedDeployment,
     pub(super) ownership: OwnedProject,
     warnings: Vec<String>,
+    /// The definitions at each checkpoint, by its directory. They have the numbers of replicas at that time.
+    saved: Mutex<BTreeMap<PathBuf, Arc<TestDefinitions>>>,
 }
 
 /// Tells the handles of services when their project ends.
@@ -37,7 +41,12 @@ pub struct Checkpoint {
 
 impl Project {
     pub(super) fn new(deployment: Deployment, ownership: OwnedProject, warnings: Vec<String>) -> Self {
-        Self { deployment: SharedDeployment(Arc::new(deployment)), ownership, warnings }
+        Self {
+            deployment: SharedDeployment(Arc::new(deployment)),
+            ownership,
+            warnings,
+            saved: Mutex::default(),
+        }
     }
 
     /// The name that the project has in the cluster and in the engine: that of the files, with a random ending.
@@ -52,26 +61,32 @@ impl Project {
         &self.warnings
     }
 
-    /// All services, in the order of their names.
+    /// All services, in the order of their names. Each replica of a service with templates counts as one.
     #[must_use]
     pub fn services(&self) -> Vec<Service> {
-        let names = self.deployment.0.loaded.project.services.keys();
+        let definitions = self.deployment.0.definitions();
+        let names = definitions.loaded.project.services.keys();
         names.map(|name| Service::new(Arc::clone(&self.deployment.0), name)).collect()
     }
 
-    /// A service, by its name in the files.
+    /// The services with templates, whose replicas [`Project::services`] lists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replica_sets(&self) -> Vec<Service> {
+        let definitions = self.deployment.0.definitions();
+        let sets =
+            definitions.replicas.names().map(|name| Service::new(Arc::clone(&self.deployment.0), name));
+        sets.filter(|set| set.check_defined().is_ok()).collect()
+    }
+
+    /// A service, by its name in the files. A replica of a service with templates also has a name of its own, such as `db-2`.
     ///
     /// # Errors
     /// The project has no such service.
     pub fn service(&self, name: &str) -> Result<Service, ProjectError> {
-        let services = &self.deployment.0.loaded.project.services;
-        if !services.contains_key(name) {
-            return Err(ProjectError::NoSuchService {
-                name: name.to_owned(),
-                known: services.keys().cloned().collect(),
-            });
-        }
-        Ok(Service::new(Arc::clone(&self.deployment.0), name))
+        let service = Service::new(Arc::clone(&self.deployment.0), name);
+        service.check_defined()?;
+        Ok(service)
     }
 
     /// The network between two services. With the same name twice, it is the one among the replicas of a service.
@@ -153,6 +168,7 @@ impl Project {
         let directory =
             self.ownership.record.directory.join(format!("checkpoint-{:016x}", rand::random::<u64>()));
         remote.within(*timeout, "the checkpoint", checkpoint::save_in(remote, &directory)).await?;
+        self.saved().insert(directory.clone(), self.deployment.0.definitions());
         Ok(Checkpoint { directory })
     }
 
@@ -184,14 +200,19 @@ impl Project {
         goal: Goal,
     ) -> Result<(), ProjectError> {
         let (deployment, remote) = (&self.deployment.0, &self.deployment.0.remote);
-        if !checkpoint.directory.starts_with(&self.ownership.record.directory) {
+        let Some(definitions) = self.saved().get(&checkpoint.directory).cloned() else {
             return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
-        }
+        };
+        deployment.set_definitions(definitions);
         let resetting = async {
             let scales = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
             remote.release(deployment.scaled(&scales, goal)).await
         };
         remote.within(deployment.timeout, "the reset", resetting).await
+    }
+
+    fn saved(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<TestDefinitions>>> {
+        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes the project, as dropping it does, but without blocking.

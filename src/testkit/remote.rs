@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, Verdict};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_project::containers::ProjectContainers;
 
 use super::error::ProjectError;
@@ -35,6 +36,11 @@ impl RemoteProject {
         let missing =
             || ProjectError::Invalid(format!("the cluster does not run the project {}", self.name()));
         self.client()?.status().await?.ok_or_else(missing)
+    }
+
+    /// The replicas with identities, and their present roles.
+    pub(super) async fn replicas(&self) -> Result<ReplicaSets, ProjectError> {
+        Ok(ReplicaSets::of_cluster(self.client()?.services(), self.name()).await?)
     }
 
     pub(super) async fn report(&self) -> String {

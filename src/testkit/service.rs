@@ -1,6 +1,6 @@
 //! A service of a test's project: its addresses, and the life of its containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,10 +9,11 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use mesita_api::projects::{Goal, ProjectChange, Selection, TaskStatus};
 use mesita_client::services::faults::FaultClient;
+use mesita_client::services::replica_sets::ContainerChoice;
 use mesita_compose::reader::model::{NetworkMode, Protocol};
-use mesita_project::containers::{ContainerChange, ServiceContainer};
+use mesita_project::containers::{ContainerChange, ServiceContainer, chosen};
 
-use super::addresses::present_address;
+use super::addresses::{Upstream, present_address};
 use super::deployment::{Deployment, POLL_INTERVAL};
 use super::error::ProjectError;
 use super::isolation::network_owner;
@@ -21,12 +22,12 @@ use super::remote::selection;
 /// A service of a project, or one of its replicas.
 ///
 /// Unless [`Service::replica`] chooses one, signals, pauses and logs concern all replicas, and everything else that needs a
-/// single container uses the first one.
+/// single container uses the primary of a service that has one, or else the first.
 #[derive(Clone)]
 pub struct Service {
     pub(super) deployment: Arc<Deployment>,
     name: String,
-    pub(super) replica: Option<u32>,
+    replica: Option<u32>,
 }
 
 impl Service {
@@ -53,14 +54,15 @@ impl Service {
     }
 
     /// The address on this machine for a TCP port of the container. It stays the same for as long as the project exists.
-    /// While the container does not run, a connection is accepted and then reset.
+    /// While the container does not run, a connection is accepted and then reset. If the service has a primary, each new
+    /// connection goes to the replica that has this role.
     ///
     /// # Errors
     /// The port is neither in `ports` nor in `expose`, and the options do not publish it.
     pub fn address(&self, port: u16) -> Result<SocketAddr, ProjectError> {
-        match self.container_with_port(port, Protocol::Tcp)? {
-            Some(container) => {
-                self.deployment.forwarder.address(&container, port).map_err(ProjectError::of_request)
+        match self.upstream(port, Protocol::Tcp)? {
+            Some(upstream) => {
+                self.deployment.forwarder.address(upstream, port).map_err(ProjectError::of_request)
             }
             None => Ok((Ipv4Addr::LOCALHOST, port).into()),
         }
@@ -79,8 +81,10 @@ impl Service {
     /// # Errors
     /// The port is neither in `ports` nor in `expose`, or the container does not run.
     pub async fn udp_address(&self, port: u16) -> Result<SocketAddr, ProjectError> {
-        let Some(container) = self.container_with_port(port, Protocol::Udp)? else {
-            return Ok((Ipv4Addr::LOCALHOST, port).into());
+        let container = match self.upstream(port, Protocol::Udp)? {
+            Some(Upstream::Container(name)) => name,
+            Some(Upstream::Replicas(_)) => self.running_container().await?.name,
+            None => return Ok((Ipv4Addr::LOCALHOST, port).into()),
         };
         let found =
             present_address(&self.deployment.remote.engine.client, &container, &format!("{port}/udp")).await;
@@ -92,8 +96,18 @@ impl Service {
     /// # Errors
     /// A container cannot start.
     pub async fn scale(&self, replicas: u32) -> Result<(), ProjectError> {
-        self.all_replicas("scale")?;
-        let change = self.deployment.scaled(&[(self.name.clone(), replicas)].into(), Goal::Started);
+        if self.replica.is_some() {
+            return Err(self.needs_whole_service("scale"));
+        }
+        let mut scales = BTreeMap::from([(self.name.clone(), replicas)]);
+        if self.has_identities() {
+            let present = self.deployment.definitions();
+            let scaled =
+                Box::pin(present.with_replicas(&self.name, replicas, &*self.deployment.reporter)).await?;
+            self.deployment.set_definitions(Arc::new(scaled));
+            scales = self.services().into_iter().map(|name| (name, replicas.min(1))).collect();
+        }
+        let change = self.deployment.scaled(&scales, Goal::Started);
         self.deployment.release(&format!("{self} to have {replicas} containers"), change).await
     }
 
@@ -113,8 +127,9 @@ impl Service {
     /// # Errors
     /// It cannot start, or a service that it depends on does not become ready.
     pub async fn start(&self) -> Result<(), ProjectError> {
-        let mut chosen = selection([self.name.clone()].into(), Goal::Started);
-        if self.replica.is_some() {
+        self.check_defined()?;
+        let mut chosen = selection(self.services(), Goal::Started);
+        if self.choice().number.is_some() {
             if self
                 .deployment
                 .remote()?
@@ -185,7 +200,7 @@ impl Service {
         // A stop alone would begin with the stop signal.
         self.kill().await?;
         let remote = self.deployment.remote()?;
-        let stopping = super::checkpoint::kill(remote, [self.name.clone()].into());
+        let stopping = super::checkpoint::kill(remote, self.services());
         remote.within(self.deployment.timeout, &format!("{self} to stop"), stopping).await
     }
 
@@ -230,14 +245,44 @@ impl Service {
         Ok(FaultClient::new(&self.deployment.remote.target)?.agent_of_task(&task.task_id).await?)
     }
 
-    /// The containers that this handle means, whether they run or not. There is at least one.
+    /// What this handle means in the cluster, whatever the roles of replicas are.
+    pub(super) fn choice(&self) -> ContainerChoice {
+        self.deployment.definitions().replicas.choose(&self.name, self.replica)
+    }
+
+    /// Whether the name is that of a service with templates.
+    fn has_identities(&self) -> bool {
+        self.deployment.definitions().replicas.contains(&self.name)
+    }
+
+    /// Its services in the cluster: itself, or replicas with identities.
+    pub(super) fn services(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::from_iter(self.choice().services);
+        // The options of the test may leave replicas out.
+        let definitions = self.deployment.definitions();
+        names.retain(|name| definitions.loaded.project.services.contains_key(name));
+        names
+    }
+
+    pub(super) fn check_defined(&self) -> Result<(), ProjectError> {
+        if !self.services().is_empty() {
+            return Ok(());
+        }
+        let definitions = self.deployment.definitions();
+        let known = definitions.loaded.project.services.keys().cloned().collect();
+        let name = self.replica.map_or_else(|| self.name.clone(), |number| format!("{}-{number}", self.name));
+        Err(ProjectError::NoSuchService { name, known })
+    }
+
+    /// The containers that this handle means, whether they run or not. There is at least one, and a primary comes first.
     pub(super) async fn containers(&self) -> Result<Vec<ServiceContainer>, ProjectError> {
-        let mut containers = self.deployment.remote()?.engine.list().await?;
-        containers.retain(|one| {
-            one.service == self.name
-                && !one.is_one_off
-                && self.replica.is_none_or(|number| number == one.number)
-        });
+        let remote = self.deployment.remote()?;
+        let choice = match self.has_identities() && self.replica.is_none() {
+            true => remote.replicas().await?.choose(&self.name, None),
+            false => self.choice(),
+        };
+        let mut containers = chosen(remote.engine.list().await?, &choice);
+        containers.retain(|one| !one.is_one_off);
         if containers.is_empty() { Err(self.not_running()) } else { Ok(containers) }
     }
 
@@ -261,17 +306,27 @@ impl Service {
 
     async fn tasks(&self) -> Result<Vec<TaskStatus>, ProjectError> {
         let mut status = self.deployment.remote()?.status().await?;
-        Ok(status.services.remove(&self.name).unwrap_or_default().tasks)
+        Ok(self
+            .services()
+            .iter()
+            .filter_map(|name| status.services.remove(name))
+            .flat_map(|own| own.tasks)
+            .collect())
     }
 
-    /// The service as the subject of a change that the cluster applies to all replicas.
+    /// The subject of a change that the cluster applies to all containers of a service. A replica with an identity is one.
     fn all_replicas(&self, method: &str) -> Result<Selection, ProjectError> {
-        match self.replica {
-            None => Ok(selection([self.name.clone()].into(), Goal::Started)),
-            Some(_) => Err(ProjectError::Invalid(format!(
-                "`{method}` applies to a whole service, and not to {self}; `kill`, `signal`, `pause` and `start` take a replica"
-            ))),
+        self.check_defined()?;
+        match self.choice().number {
+            None => Ok(selection(self.services(), Goal::Started)),
+            Some(_) => Err(self.needs_whole_service(method)),
         }
+    }
+
+    fn needs_whole_service(&self, method: &str) -> ProjectError {
+        ProjectError::Invalid(format!(
+            "`{method}` applies to a whole service, and not to {self}; `kill`, `signal`, `pause` and `start` take a replica"
+        ))
     }
 
     /// Sends a signal, and returns the ids of the tasks that got it.
@@ -296,8 +351,9 @@ impl Service {
     }
 
     fn published(&self, protocol: Protocol) -> Vec<u16> {
-        let project = &self.deployment.loaded.project;
-        let ports = project.services.get(network_owner(project, &self.name)).map(|one| &one.networking.ports);
+        let project = &self.deployment.definitions().loaded.project;
+        let first = self.services().pop_first().unwrap_or_default();
+        let ports = project.services.get(network_owner(project, &first)).map(|one| &one.networking.ports);
         ports
             .into_iter()
             .flatten()
@@ -306,11 +362,13 @@ impl Service {
             .collect()
     }
 
-    /// The name of the container that publishes a port. `None` if the service uses the network of the host.
-    fn container_with_port(&self, port: u16, protocol: Protocol) -> Result<Option<String>, ProjectError> {
+    /// What publishes a port. `None` if the service uses the network of the host.
+    fn upstream(&self, port: u16, protocol: Protocol) -> Result<Option<Upstream>, ProjectError> {
         self.deployment.remote()?;
-        let project = &self.deployment.loaded.project;
-        let (owner, published) = (network_owner(project, &self.name), self.published(protocol));
+        self.check_defined()?;
+        let project = &self.deployment.definitions().loaded.project;
+        let first = self.services().pop_first().unwrap_or_default();
+        let (owner, published) = (network_owner(project, &first), self.published(protocol));
         let is_internal = |key: &String| project.networks.get(key).is_some_and(|network| network.is_internal);
         let remedy = match project.services.get(owner).map(|service| &service.networking.mode) {
             Some(NetworkMode::Host) => return Ok(None),
@@ -326,8 +384,11 @@ impl Service {
                 return Err(ProjectError::Invalid("replicas count from 1".to_owned()));
             }
             _ if published.contains(&port) => {
-                let number = self.replica.filter(|_| owner == self.name).unwrap_or(1);
-                return Ok(Some(format!("{}-{owner}-{number}", project.name)));
+                if self.has_identities() && self.replica.is_none() && owner == first {
+                    return Ok(Some(Upstream::Replicas(self.name.clone())));
+                }
+                let number = self.choice().number.filter(|_| owner == first).unwrap_or(1);
+                return Ok(Some(Upstream::Container(format!("{}-{owner}-{number}", project.name))));
             }
             _ => format!(
                 "use one of its ports in the container, {published:?}, or `publish` this one in the options"

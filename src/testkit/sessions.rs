@@ -2,10 +2,11 @@
 
 use mesita_agent::containerizer::{ExecCommand, ExecError, RunningTask as _};
 use mesita_api::projects::{Apply, OneOff, ProjectChange};
-use mesita_compose::reader::{OneOffChanges, Request};
+use mesita_compose::reader::{OneOffChanges, Project, Request};
 use mesita_docker::containerizer::AttachRequest;
 use mesita_project::one_off::{OneOffTask, await_removal, change_service};
 use mesita_project::release::{self, ReleaseOptions};
+use mesita_project::run::replica::{ReplicaRun, concerns_replicas};
 use mesita_project::selection::select;
 
 use super::command::{Command, Output};
@@ -61,10 +62,24 @@ impl Service {
         output
     }
 
+    /// The name of the service or replica whose definition a one-off task gets.
+    async fn defining_service(&self, project: &Project, command: &Command) -> Result<String, ProjectError> {
+        if !concerns_replicas(project, self.name()) {
+            return Ok(self.name().to_owned());
+        }
+        let choice = self.choice();
+        let typed = if let [only] = choice.services.as_slice() { only } else { self.name() };
+        let deployed = &self.deployment.remote()?.replicas().await?;
+        let reporter = &*self.deployment.reporter;
+        Ok(ReplicaRun { deployed, has_command: !command.words.is_empty(), reporter }
+            .choose(project, typed)?)
+    }
+
     /// The task for a command, and the request that creates its container.
     async fn one_off(&self, command: &Command) -> Result<(OneOffTask, Apply), ProjectError> {
-        let mut loaded = self.deployment.loaded.clone();
-        select(&mut loaded.project, &[self.name().to_owned()], false);
+        let mut loaded = self.deployment.definitions().loaded.clone();
+        let name = &self.defining_service(&loaded.project, command).await?;
+        select(&mut loaded.project, std::slice::from_ref(name), false);
         let changes = OneOffChanges {
             command: command.words.clone(),
             user: command.user.clone(),
@@ -73,7 +88,7 @@ impl Service {
             ..OneOffChanges::default()
         };
         let request = Request { current_directory: loaded.project.folder.clone(), ..Request::default() };
-        change_service(&mut loaded, self.name(), &changes, &request)?;
+        change_service(&mut loaded, name, &changes, &request)?;
         for service in loaded.project.services.values_mut() {
             let variables =
                 command.environment.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
@@ -81,7 +96,7 @@ impl Service {
             service.networking.ports.clear();
         }
         let one_off = OneOff { name: String::new(), ends_with_client: true, removes_container: true };
-        let task = OneOffTask::new(&loaded.project, self.name(), one_off);
+        let task = OneOffTask::new(&loaded.project, name, one_off);
         let options = ReleaseOptions { fits_machine: true, ..ReleaseOptions::default() };
         // The start of the project has provided the images and the mounted files.
         let mut apply = release::preview(&loaded, &options).await?;

@@ -276,18 +276,11 @@ fn both_command_lines_keep_a_service_that_is_named_without_those_that_link_to_it
 }
 
 #[test]
-fn without_files_the_name_of_a_set_of_replicas_gets_a_warning() {
+fn without_files_a_plain_service_with_a_number_is_not_taken_for_a_replica() {
     let Some(shop) = ComposeFolder::new() else { return };
     shop.save(&json!({ "services": { "db-1": shop.service(SLEEP, json!({})) } }));
-    shop.says(&["compose", "create"]);
-    for (verb, name, warns) in
-        [("ps", "db", true), ("logs", "db", true), ("pause", "db", true), ("ps", "d", false)]
-    {
-        let said = shop.run(&["compose", "-p", &shop.name, verb, name]).stderr;
-        assert_eq!(
-            String::from_utf8_lossy(&said).contains("by their own names: db-1"),
-            warns,
-            "{verb} {name}"
-        );
-    }
+    shop.says(&["compose", "up", "-d"]);
+    assert_eq!(shop.says(&["compose", "-p", &shop.name, "ps", "--quiet", "db"]), "");
+    shop.says(&["compose", "-p", &shop.name, "stop", "db"]);
+    assert_eq!(shop.containers("db-1").len(), 1);
 }

@@ -108,6 +108,7 @@ mod release_images;
 mod releases;
 mod remote;
 mod removal;
+mod replica_names;
 mod replicas;
 #[path = "../../examples/resilience/tests/shop.rs"]
 mod resilience_example;

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Args;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::services::instances::{choose, enter, running, tasks};
+use mesita_client::services::instances::{enter, running, tasks};
 use mesita_client::services::lookup::Purpose;
 use mesita_client::{ClientError, Exit, Result};
 use mesita_project::containers::copy::{copy_in, copy_out, parent};
@@ -46,15 +46,12 @@ pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Resu
     let services = MarathonClient::new(target)?;
     match (place(source, has_parent), place(destination, has_parent)) {
         (Place::Task { service, path }, Place::Local(destination)) => {
-            let instance = choose(running(&services, service, Purpose::Show).await?, *index)?;
+            let instance = running(&services, service, *index, Purpose::Show).await?.swap_remove(0);
             let task = enter(target, &tasks(target).await?, &instance.task_id).await?;
             copy_out(task.as_ref(), path, destination, *follow_link, |bytes| printer.write(bytes)).await?;
         }
         (Place::Local(source), Place::Task { service, path }) => {
-            let mut instances = running(&services, service, Purpose::Change).await?;
-            if index.is_some() {
-                instances = vec![choose(instances, *index)?];
-            }
+            let instances = running(&services, service, *index, Purpose::Change).await?;
             if source == "-" && instances.len() > 1 {
                 let message =
                     format!("standard input can go to one instance only, and {service} has several");

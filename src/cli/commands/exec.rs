@@ -4,7 +4,7 @@ use clap::Args;
 use mesita_agent::containerizer::ExecCommand;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::services::instances::{self, choose, enter, running, tasks};
+use mesita_client::services::instances::{self, enter, running, tasks};
 use mesita_client::services::lookup::Purpose;
 use mesita_client::{ClientError, Exit, Result};
 
@@ -61,7 +61,8 @@ async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit>
     let environment = environment.collect::<Result<_>>()?;
     let services = MarathonClient::new(target)?;
     // The command may change something, so the name must be complete.
-    let instance = choose(running(&services, &arguments.service, Purpose::Change).await?, arguments.index)?;
+    let instance =
+        running(&services, &arguments.service, arguments.index, Purpose::Change).await?.swap_remove(0);
     let task = enter(target, &tasks(target).await?, &instance.task_id).await?;
     let input = if arguments.detach { InputKind::Nothing } else { InputKind::detect(arguments.no_tty) };
     let command = ExecCommand {

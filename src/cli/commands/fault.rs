@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use mesita_api::config::duration;
 use mesita_api::docker::parse_bytes;
 use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault, NumberedAgent};
+use mesita_api::replicas::split_name;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
@@ -265,9 +266,11 @@ fn selections(
     let project = project?.ok_or_else(no_project)?;
     let is_between = |active: &&ActiveFault| {
         let Fault::Link(link) = &active.fault else { return false };
-        // `db` also stands for `db#2` and `db:5432`.
+        // `db` also stands for `db#2`, `db-2` and `db:5432`.
         let means = |typed: &str, end: &str| {
-            end.strip_prefix(typed).is_some_and(|rest| rest.is_empty() || rest.starts_with(['#', ':']))
+            let name = end.split_once(':').map_or(end, |(name, _)| name);
+            split_name(name).is_some_and(|(service, _)| service == typed)
+                || end.strip_prefix(typed).is_some_and(|rest| rest.is_empty() || rest.starts_with(['#', ':']))
         };
         let connects = |one, two| means(one, &link.from) && means(two, &link.to);
         link.project == project && (connects(&first, &second) || connects(&second, &first))

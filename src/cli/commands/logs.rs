@@ -124,11 +124,16 @@ pub(crate) async fn logs(mut arguments: Logs, global: &Global, target: &Target) 
     }
 }
 
-/// The ID of the task that runs the container with this number.
+/// The ID of the task that runs the container with this number, or that of the replica with this number.
 async fn task_with_number(services: &MarathonClient, names: &[String], number: u32) -> Result<String> {
     let [name] = names else {
         return Err(ClientError::usage("--index requires one service to be selected"));
     };
+    let list = services.with_live_instances().await?;
+    let replica = lookup::chosen_replicas(&list, services.project(), name, Some(number as usize))?.pop();
+    if let Some((replica, _)) = replica {
+        return Ok(replica.id.clone());
+    }
     let service = lookup::find(services, name, Purpose::Show).await?.service;
     let status = match &service.project {
         Some(project) => ProjectClient::new(services.target(), project)?.status().await?,

@@ -1,14 +1,21 @@
 //! `mesita scale`: changes the number of instances of a service.
 
 use clap::Args;
+use mesita_api::replicas::split_name;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::services::names::short_service;
+use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Result};
+use mesita_project::apply::DeploymentPlan;
 use mesita_project::deployments::wait;
+use mesita_project::sources::Definitions;
 use serde_json::json;
 
-use crate::output::{Printer, Report};
+use super::plan;
+use crate::options::global::Global;
+use crate::output::Report;
 
 /// Arguments of `scale`.
 #[derive(Debug, Args)]
@@ -29,18 +36,20 @@ pub(crate) struct Scale {
 }
 
 /// Sets the number of instances, and waits until they run.
-pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -> Result<Report> {
+pub(crate) async fn scale(arguments: Scale, global: &Global, target: &Target) -> Result<Report> {
+    let printer = global.printer();
     let services = MarathonClient::new(target)?;
     let (name, instances) = wanted(&arguments.service, arguments.instances)?;
+    let list = services.with_live_instances().await?;
+    let replicas: Vec<Service> =
+        lookup::replicas(&list, services.project(), name).map(|(one, _)| one.clone()).collect();
+    if let Some(set) = ScaledSet::of(&replicas) {
+        return Box::pin(set.scale(instances, &arguments, &services, global)).await;
+    }
     let service = lookup::find(&services, name, Purpose::Change).await?.service;
-    if let Some(replica) =
-        service.replica.as_ref().filter(|replica| instances > 1 || !name.ends_with(&replica.name()))
-    {
-        return Err(ClientError::usage(format!(
-            "the replicas of {} have identities, which its file defines",
-            replica.service
-        ))
-        .hint("change `deploy.replicas` there, and deploy"));
+    if let Some(replica) = service.replica.as_ref().filter(|_| instances > 1) {
+        return Err(ClientError::usage(format!("{name} is a replica, and a replica has one instance"))
+            .hint(format!("`mesita scale {} {instances}` changes the number of replicas", replica.service)));
     }
     let change = services.scale(&service, instances, arguments.force).await?;
     let ids = vec![service.id.clone()];
@@ -58,6 +67,79 @@ pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -
     let lines = vec![format!("scaled {name} from {} to {instances}", service.instances)];
     let json = json!({ "schema": 1, "deployment": change.deployment, "service": service.id, "instances": instances });
     Ok(Report::new(json, lines, ids))
+}
+
+/// A service whose replicas have identities.
+struct ScaledSet<'a> {
+    /// The id that its replicas share, such as `/shop/db`.
+    id: &'a str,
+    name: &'a str,
+    project: &'a str,
+    replicas: &'a [Service],
+}
+
+impl<'a> ScaledSet<'a> {
+    fn of(replicas: &'a [Service]) -> Option<Self> {
+        let first = replicas.first()?;
+        let name = &first.replica.as_ref()?.service;
+        Some(Self { id: first.replica_set_id()?, name, project: first.project.as_ref()?, replicas })
+    }
+
+    /// Gives the service `count` replicas in one release. With 0, the present ones stop and stay defined.
+    async fn scale(
+        &self,
+        count: u32,
+        arguments: &Scale,
+        services: &MarathonClient,
+        global: &Global,
+    ) -> Result<Report> {
+        let printer = global.printer();
+        let change = if count == 0 {
+            services.suspend(self.replicas).await?
+        } else {
+            let definitions = Box::pin(self.definitions(count, global)).await?;
+            let mut plan = DeploymentPlan::new(definitions, Some(services.target()), &printer).await?;
+            plan.apps.retain(|app| app["id"].as_str().is_some_and(|id| self.has_id(id)));
+            plan.send(services, arguments.force, arguments.timeout, &printer).await?.change
+        };
+        if !arguments.detach {
+            wait::settled(services, &change, arguments.timeout, &printer).await?;
+        }
+        let before: u64 = self.replicas.iter().map(|replica| replica.instances).sum();
+        let name = short_service(self.id, services.project());
+        let lines = vec![format!("scaled {name} from {before} to {count}")];
+        let json =
+            json!({ "schema": 1, "deployment": change.deployment, "service": self.id, "instances": count });
+        Ok(Report::new(json, lines, vec![self.id.to_owned()]))
+    }
+
+    /// Reads the replicas from the files, because the cluster has only what the templates became for the present ones.
+    ///
+    /// # Errors
+    /// There are no files, or they would also replace a replica that stays.
+    async fn definitions(&self, count: u32, global: &Global) -> Result<Definitions> {
+        let Self { name, project, .. } = *self;
+        let definitions = Definitions::of_replicas(project, name, count)?.ok_or_else(|| {
+            ClientError::usage(format!("only the compose files of {project} define the replicas of {name}"))
+                .hint("run this command in the folder of the project, or name its files with --file")
+        })?;
+        let preview = Box::pin(plan::of_definitions(definitions.clone(), None, global)).await?;
+        let mut own = preview.services.iter().filter(|one| self.has_id(&one.summary.app_id));
+        if let Some(replaced) = own.find(|one| one.replacement.is_some()) {
+            let problem = format!(
+                "the files differ from what runs, so scaling would replace {}",
+                replaced.summary.name
+            );
+            let hint = format!("`mesita plan {name}` shows the difference; deploy or undo it first");
+            return Err(ClientError::usage(problem).hint(hint));
+        }
+        Ok(definitions)
+    }
+
+    /// Whether an app is one of its replicas.
+    fn has_id(&self, app_id: &str) -> bool {
+        split_name(app_id).is_some_and(|(set, _)| set == self.id)
+    }
 }
 
 /// The name of the service and the number of its instances, from `web 3` or from `web=3`, as docker compose has it.

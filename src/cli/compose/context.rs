@@ -1,13 +1,16 @@
 //! What every command of `mesita compose` gets: the global flags, the project that they mean, and the output.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesita_client::Result;
 use mesita_client::local::folder::{self, DiskFiles};
+use mesita_client::local::project::Project;
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_compose::reader::{self, Loaded, Request, Warning};
 use mesita_node::settings::Settings;
-use mesita_project::containers::{ProjectContainers, ServiceContainer};
+use mesita_project::cluster_search::{self, ProjectCluster, Search};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, service_names};
 
 use super::flags::ComposeFlags;
 use super::phrases;
@@ -51,25 +54,15 @@ impl Context {
     /// Reads the project with all its enabled services. The warnings that are left in the result matter only to commands
     /// that create containers.
     pub(super) fn load(&self, services: &[String]) -> Result<Loaded> {
-        let request = self.request(services)?;
-        let mut loaded =
-            reader::load(&request, &DiskFiles).map_err(|problems| phrases::error(&problems, &request))?;
-        services.iter().try_for_each(|name| folder::refuse_replica_set(&loaded.project, name))?;
-        self.print_general_warnings(&mut loaded.warnings);
-        Ok(loaded)
+        self.load_request(&self.request(services)?)
     }
 
-    /// These names, with those of the replicas in the place of a service with templates. Unchanged if the files cannot be read.
-    pub(super) fn with_replicas(&self, services: &[String]) -> Vec<String> {
-        let loaded = self.request(services).ok().and_then(|request| reader::load(&request, &DiskFiles).ok());
-        let Some(all) = loaded.map(|loaded| loaded.project.services) else { return services.to_vec() };
-        let meant = |typed: &String| {
-            all.iter()
-                .filter(|(name, one)| *name == typed || one.is_replica_of(typed))
-                .map(|(name, _)| name.clone())
-                .collect::<Vec<_>>()
-        };
-        services.iter().flat_map(meant).collect()
+    /// The same for a request that the command has changed.
+    pub(super) fn load_request(&self, request: &Request) -> Result<Loaded> {
+        let mut loaded =
+            reader::load(request, &DiskFiles).map_err(|problems| phrases::error(&problems, request))?;
+        self.print_general_warnings(&mut loaded.warnings);
+        Ok(loaded)
     }
 
     /// Removes the warnings that matter to every command, and prints them unless the files were read before.
@@ -88,29 +81,78 @@ impl Context {
         }
         match (self.load(services), folder::chosen_name()) {
             (Ok(loaded), _) => Ok(NamedProject { name: loaded.project.name.clone(), loaded: Some(loaded) }),
-            (Err(error), _) if self.with_replicas(services) != services => Err(error),
             (Err(_), Some(name)) => Ok(NamedProject { name, loaded: None }),
             (Err(error), None) => Err(error),
         }
     }
+
+    /// What the name of a service means among the `listed` containers, with the present roles of its replicas.
+    pub(super) async fn replicas(&self, name: &str, listed: &[ServiceContainer]) -> Result<ReplicaSets> {
+        if !ReplicaSets::of_names(service_names(listed)).contains(name) {
+            return Ok(ReplicaSets::default());
+        }
+        Ok(self.project_or_name(&[])?.replicas_with_roles(listed, self).await)
+    }
 }
 
 impl NamedProject {
-    /// Warns of names that select no container, but seem to stand for replicas. With files, such a name is refused.
-    pub(super) fn warn_of_replica_sets(
+    /// What the `named` services mean among the `listed` containers. Only without files does this need the cluster.
+    pub(super) async fn replicas(
         &self,
         named: &[String],
         listed: &[ServiceContainer],
-        printer: Printer,
-    ) {
-        let known: BTreeSet<&str> = listed.iter().map(|one| one.service.as_str()).collect();
-        for name in named.iter().filter(|name| self.loaded.is_none() && !known.contains(name.as_str())) {
-            let is_replica = |(set, slot): (&str, &str)| set == name && slot.parse::<u32>().is_ok();
-            let replicas = known.iter().copied().filter(|one| one.rsplit_once('-').is_some_and(is_replica));
-            if let Err(error) = folder::refuse_replicas(name, replicas.collect()) {
-                printer.warning(&error.message);
-            }
+        context: &Context,
+    ) -> ReplicaSets {
+        let known = self.replicas_without_cluster(listed);
+        if self.loaded.is_none() && named.iter().any(|name| known.contains(name)) {
+            return self.replicas_with_roles(listed, context).await;
         }
+        known
+    }
+
+    /// Asks the cluster. Containers must stay within reach while that is down, so this falls back on their names.
+    async fn replicas_with_roles(&self, listed: &[ServiceContainer], context: &Context) -> ReplicaSets {
+        let deployed = self.deployed_replicas(context).await.unwrap_or_else(|error| {
+            context.printer.warning(&format!("the roles of replicas are not known: {error}"));
+            None
+        });
+        deployed.unwrap_or_else(|| self.replicas_without_cluster(listed))
+    }
+
+    fn replicas_without_cluster(&self, listed: &[ServiceContainer]) -> ReplicaSets {
+        match &self.loaded {
+            Some(loaded) => ReplicaSets::of_files_and_names(&loaded.project, service_names(listed)),
+            None => ReplicaSets::of_names(service_names(listed)),
+        }
+    }
+
+    /// The replicas in its cluster. `None` if no cluster runs it.
+    pub(super) async fn deployed_replicas(&self, context: &Context) -> Result<Option<ReplicaSets>> {
+        let Some(cluster) = Box::pin(self.cluster(context)).await? else { return Ok(None) };
+        ReplicaSets::of_cluster(cluster.services(), &self.name).await.map(Some)
+    }
+
+    /// Its name and its folder.
+    pub(super) fn place(&self) -> Result<Project> {
+        let folder = match &self.loaded {
+            Some(loaded) => loaded.project.folder.clone(),
+            None => folder::current_directory()?,
+        };
+        Ok(Project { name: Some(self.name.clone()), folder })
+    }
+
+    /// The cluster that runs the project, if there is one.
+    pub(super) async fn cluster(&self, context: &Context) -> Result<Option<ProjectClient>> {
+        let (place, options) = (self.place()?, &context.global.cluster);
+        let cluster = match &options.addr {
+            Some(address) => ProjectCluster::named(address, &place, options)?,
+            None => match Box::pin(cluster_search::search(&place, options)).await? {
+                Search::Found(cluster) => *cluster,
+                Search::Undecided(error) => return Err(error),
+                Search::OtherEngine(_) | Search::Absent => return Ok(None),
+            },
+        };
+        ProjectClient::new(&cluster.target, &self.name).map(Some)
     }
 
     /// The way to its containers on this engine.

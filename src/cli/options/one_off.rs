@@ -47,6 +47,11 @@ impl ServiceChanges {
         self.service_ports || !self.publish.is_empty()
     }
 
+    /// Whether the task has another entry point than its service.
+    pub(crate) fn have_entrypoint(&self) -> bool {
+        self.entrypoint.is_some()
+    }
+
     /// Refuses the flags, for a task that does not come from a compose file.
     pub(crate) fn refuse(&self) -> Result<()> {
         if self.are_empty() {

@@ -127,27 +127,6 @@ pub fn load_from(request: &Request, files: &dyn Files) -> Result<Loaded> {
     reader::load(request, files).map_err(|found| problems(&found))
 }
 
-/// For commands that take each replica with an identity as a service of its own.
-///
-/// # Errors
-/// The name stands for all replicas of a service.
-pub fn refuse_replica_set(project: &reader::Project, name: &str) -> Result<()> {
-    let replicas = project.services.iter().filter(|(_, one)| one.is_replica_of(name));
-    refuse_replicas(name, replicas.map(|(own, _)| own.as_str()).collect())
-}
-
-/// Refuses `name` if it stands for `replicas`.
-///
-/// # Errors
-/// There are such replicas. The message lists them.
-pub fn refuse_replicas(name: &str, replicas: Vec<&str>) -> Result<()> {
-    if replicas.is_empty() {
-        return Ok(());
-    }
-    let names = replicas.join(" ");
-    Err(ClientError::usage(format!("this command takes the replicas of {name} by their own names: {names}")))
-}
-
 /// One error for all problems, each on its own line.
 pub fn problems(found: &[Problem]) -> ClientError {
     let lines: Vec<String> = found.iter().map(ToString::to_string).collect();

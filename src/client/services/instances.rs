@@ -15,31 +15,48 @@ use super::state::Instance;
 use crate::cluster::target::Target;
 use crate::{ClientError, Exit, Result};
 
-/// The running instances of a service in the order of `mesita ps`, or the instance that `name` refers to.
+/// The running instances of a service in the order of `mesita ps`, or the instance that `name` refers to. With a `number`,
+/// from 1, only that one. Of replicas with identities, the primary comes first, and the number is that of a replica.
 ///
 /// # Errors
-/// Nothing has this name, or no instance runs.
-pub async fn running(services: &MarathonClient, name: &str, purpose: Purpose) -> Result<Vec<Instance>> {
-    let named = lookup::find(services, name, purpose).await?;
-    let mut instances = match named.instance {
+/// Nothing has this name or this number, or no instance runs.
+pub async fn running(
+    services: &MarathonClient,
+    name: &str,
+    number: Option<usize>,
+    purpose: Purpose,
+) -> Result<Vec<Instance>> {
+    let list = services.with_live_instances().await?;
+    let replicas = lookup::chosen_replicas(&list, services.project(), name, number)?;
+    if !replicas.is_empty() {
+        let instances = replicas.iter().flat_map(|(_, instances)| instances.iter().cloned()).collect();
+        let shown = number.map_or_else(|| name.to_owned(), |number| format!("{name}-{number}"));
+        return only_running(instances, &shown);
+    }
+    let named = lookup::resolve(&list, services.project(), name, purpose)?;
+    let instances = match named.instance {
         Some(instance) => vec![instance],
         None => services.instances(&named.service.id).await?,
     };
+    let instances = only_running(instances, named.service.short_name(services.project()))?;
+    match number {
+        Some(number) => Ok(vec![choose(instances, number)?]),
+        None => Ok(instances),
+    }
+}
+
+fn only_running(mut instances: Vec<Instance>, name: &str) -> Result<Vec<Instance>> {
     instances.retain(Instance::is_running);
     if instances.is_empty() {
-        let name = named.service.short_name(services.project());
         return Err(ClientError::not_found(format!("no instance of {name} runs"))
             .hint(format!("`mesita explain {name}` says why")));
     }
     Ok(instances)
 }
 
-/// The instance with this number, from 1, or the first one.
-///
-/// # Errors
-/// There are not so many instances.
-pub fn choose(mut instances: Vec<Instance>, number: Option<usize>) -> Result<Instance> {
-    let (number, count) = (number.unwrap_or(1), instances.len());
+/// The instance with this number, from 1.
+fn choose(mut instances: Vec<Instance>, number: usize) -> Result<Instance> {
+    let count = instances.len();
     if !(1..=count).contains(&number) {
         let message =
             format!("there is no instance {number}: the running ones have the numbers 1 to {count}");

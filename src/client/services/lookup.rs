@@ -2,10 +2,9 @@
 //! short one before each line of `mesita logs`. In the folder of a compose project, `web` means its service `web` first,
 //! and only then the app `/web`.
 
-use mesita_api::replicas::Role;
-
 use super::client::{MarathonClient, absolute, unknown};
 use super::names::{SHORT_ID_LENGTH, container_of, parts};
+use super::replica_sets::ReplicaState;
 use super::state::{Instance, Service};
 use crate::{ClientError, Result};
 
@@ -90,7 +89,30 @@ pub fn replicas<'a>(
     })
 }
 
-fn resolve(
+/// The replica with this number, or all of them: the primary first, then those that run. Empty if the name does
+/// not stand for replicas.
+///
+/// # Errors
+/// The service has no replica with this number.
+pub fn chosen_replicas<'a>(
+    list: &'a [(Service, Vec<Instance>)],
+    project: Option<&'a str>,
+    typed: &'a str,
+    number: Option<usize>,
+) -> Result<Vec<&'a (Service, Vec<Instance>)>> {
+    let slot = |service: &Service| service.replica.as_ref().map(|replica| replica.slot as usize);
+    let mut found: Vec<_> = replicas(list, project, typed).collect();
+    found.sort_by_key(|(service, instances)| (ReplicaState::of(service, instances), slot(service)));
+    let Some(number) = number.filter(|_| !found.is_empty()) else { return Ok(found) };
+    found.retain(|(service, _)| slot(service) == Some(number));
+    if found.is_empty() {
+        return Err(ClientError::not_found(format!("{typed} has no replica {number}"))
+            .hint(format!("`mesita ps {typed}` lists its replicas")));
+    }
+    Ok(found)
+}
+
+pub(super) fn resolve(
     list: &[(Service, Vec<Instance>)],
     project: Option<&str>,
     typed: &str,
@@ -106,13 +128,7 @@ fn resolve(
     if let Some((service, _)) = exact.or_else(|| list.iter().find(|(service, _)| service.id == id)) {
         return Ok(ResolvedName { service: service.clone(), instance: None });
     }
-    let rank = |(_, instances): &&(_, Vec<Instance>)| {
-        (
-            instances.iter().all(|one| one.role != Some(Role::Primary)),
-            !instances.iter().any(Instance::is_running),
-        )
-    };
-    if let Some((service, _)) = replicas(list, project, typed).min_by_key(rank) {
+    if let Some((service, _)) = chosen_replicas(list, project, typed, None)?.first() {
         return Ok(ResolvedName { service: service.clone(), instance: None });
     }
     let begins = |service: &Service| {

@@ -83,6 +83,8 @@ pub struct Request {
     pub profiles: Vec<String>,
     /// Services that the user names. Their profiles are active too.
     pub services: Vec<String>,
+    /// Numbers of replicas for services with templates, instead of those in the files. Other services are not changed.
+    pub replica_counts: BTreeMap<String, u32>,
     /// Environment files, instead of `.env`.
     pub env_files: Vec<PathBuf>,
     /// The environment of the shell.
@@ -166,7 +168,7 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
     let mut canonical =
         Canonical::new(&merged.document, &merged.name, &merged.part.folder, SkippedSteps::default());
     canonical.select(&project, &[], SkippedSteps::default());
-    replicas::expand(&mut project, &request.services, &diagnostics);
+    replicas::expand(&mut project, request, &diagnostics);
     let (warnings, files, merged_files) = (diagnostics.finish()?, texts.into_paths(), merged.part.files);
     Ok(Loaded { project, warnings, files, merged_files, hashed_texts: canonical.hashed_texts() })
 }

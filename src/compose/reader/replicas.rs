@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::docker::OtherContainer;
 use mesita_api::replicas::{Replica, SECONDARIES_SUFFIX};
 
+use super::Request;
 use super::model::{MountSource, NetworkMode, Project, Service, SharedNamespace, Volume};
 use super::node::Node;
 use super::problem::{Definition, Diagnostics, ProblemKind};
 use super::templates::TemplateValues;
+
+/// Most replicas with an identity. Each needs an address on each machine, in a network that may have only 250.
+pub(super) const MAX_REPLICAS: u32 = 50;
 
 /// The name that a service has in the files, for a name that may be that of a replica.
 pub(super) fn declared_name(document: &Node, typed: &str) -> String {
@@ -19,8 +23,7 @@ pub(super) fn declared_name(document: &Node, typed: &str) -> String {
     declared.filter(|_| find(typed).is_none()).unwrap_or(typed).to_owned()
 }
 
-/// `chosen` are the services that the user has named.
-pub(super) fn expand(project: &mut Project, chosen: &[String], diagnostics: &Diagnostics) {
+pub(super) fn expand(project: &mut Project, request: &Request, diagnostics: &Diagnostics) {
     let Project { name: project, services, disabled_services, volumes, .. } = project;
     let declared: BTreeSet<String> = services.keys().chain(disabled_services.keys()).cloned().collect();
     let mut replicas: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -28,7 +31,7 @@ pub(super) fn expand(project: &mut Project, chosen: &[String], diagnostics: &Dia
     for services in [&mut *services, disabled_services] {
         for (name, service) in std::mem::take(services) {
             let mut own = match is_numbered(&service) {
-                true => (1..=service.replicas).map(|slot| replica(project, &name, &service, slot)).collect(),
+                true => replicas_of(project, &name, service, request, diagnostics),
                 false => vec![service],
             };
             for service in own.iter_mut().filter(|service| service.has_templates) {
@@ -66,7 +69,9 @@ pub(super) fn expand(project: &mut Project, chosen: &[String], diagnostics: &Dia
         }
     }
     volumes.retain(|_, volume| !volume.name.contains("{{"));
-    for name in chosen.iter().filter(|name| !declared.contains(*name) && !services.contains_key(*name)) {
+    for name in
+        request.services.iter().filter(|name| !declared.contains(*name) && !services.contains_key(*name))
+    {
         diagnostics.problem_outside(ProblemKind::Undefined {
             kind: Definition::Service,
             name: name.clone(),
@@ -118,6 +123,29 @@ fn replace_links(services: &mut BTreeMap<String, Service>, diagnostics: &Diagnos
             networks.iter_mut().for_each(|network| network.aliases.extend(aliases.clone()));
         }
     }
+}
+
+/// The replicas of a service, as many as the request or else the file says. If the request says 0, they stay defined, and get
+/// no containers.
+fn replicas_of(
+    project: &str,
+    name: &str,
+    mut service: Service,
+    request: &Request,
+    diagnostics: &Diagnostics,
+) -> Vec<Service> {
+    let mut containers = 1;
+    match request.replica_counts.get(name).copied() {
+        None => {}
+        Some(0) => containers = 0,
+        Some(count @ 1..=MAX_REPLICAS) => service.replicas = count,
+        Some(count) => {
+            let rule = format!("{name} cannot have {count} replicas; choose at most {MAX_REPLICAS}");
+            diagnostics.problem_outside(ProblemKind::Refused { rule });
+        }
+    }
+    let numbered = (1..=service.replicas).map(|slot| replica(project, name, &service, slot));
+    numbered.map(|own| Service { replicas: containers, ..own }).collect()
 }
 
 fn replica(project: &str, name: &str, service: &Service, slot: u32) -> Service {

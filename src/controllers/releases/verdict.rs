@@ -178,6 +178,9 @@ impl View {
             let dependencies = app.into_iter().flat_map(|app| &app.depends_on);
             for dependency in dependencies.filter(|dependency| !dependency.is_optional) {
                 let other = dependency.app_id.as_str();
+                if self.is_scaled_away(other) {
+                    continue;
+                }
                 if self.app(other).is_none() {
                     let message = format!("{id} depends on {other}, which does not exist");
                     return Some(self.failure(id, None, FailureCause::NotStarted, message));

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use mesita_api::discovery::ProjectService;
 use mesita_api::faults::{LinkEnd, LinkFault, LinkPeer};
+use mesita_api::replicas::{Replica, split_name};
 
 use super::rule::{Rule, RuleEnd};
 
@@ -15,6 +16,8 @@ pub(crate) struct BrokenLink {
     pub(crate) fault: LinkFault,
     /// The addresses of its outside host, if it has one.
     pub(crate) host: Vec<IpAddr>,
+    /// The replicas with identities that the project had when the fault began. Later ones of the same services count, too.
+    pub(crate) replicas: Vec<Replica>,
 }
 
 /// A container of the engine.
@@ -37,6 +40,8 @@ pub(crate) struct Container {
     pub(crate) gateways: Vec<(IpAddr, IpAddr)>,
     /// The ids of its endpoints in these networks.
     pub(crate) endpoints: BTreeSet<String>,
+    /// The names and addresses that were added to its `/etc/hosts`. Only known in projects with replicas.
+    pub(crate) hosts: Vec<(String, IpAddr)>,
 }
 
 /// Identifies a network namespace. Each start of a container makes a new one, with new endpoints.
@@ -84,9 +89,16 @@ impl Container {
         self.networks.values().flatten().copied()
     }
 
-    fn is_at(&self, project: &str, peer: LinkPeer<'_>) -> bool {
-        let Some(own) = self.service.as_ref().filter(|own| own.project == project) else { return false };
+    fn is_at(&self, link: &BrokenLink, peer: LinkPeer<'_>) -> bool {
+        let Some(own) = self.service.as_ref().filter(|own| own.project == link.fault.project) else {
+            return false;
+        };
         match peer {
+            LinkPeer::Service(name, number) if link.replicas.iter().any(|one| one.service == name) => {
+                split_name(&own.service).is_some_and(|(service, slot)| {
+                    service == name && number.is_none_or(|number| number == slot)
+                })
+            }
             LinkPeer::Service(name, number) => {
                 own.service == name && (number.is_none() || number == self.number)
             }
@@ -96,7 +108,7 @@ impl Container {
 
     /// Whether it is at an end of one of the links.
     pub(crate) fn has_fault(&self, links: &[BrokenLink]) -> bool {
-        links.iter().any(|link| link.peers().any(|peer| self.is_at(&link.fault.project, peer)))
+        links.iter().any(|link| link.peers().any(|peer| self.is_at(link, peer)))
     }
 
     pub(crate) fn needs_relay(&self, links: &[BrokenLink]) -> bool {
@@ -118,9 +130,9 @@ impl BrokenLink {
     /// The fault with the present addresses of its ends.
     pub(crate) fn rule(&self, owners: &BTreeMap<IpAddr, &Container>) -> Option<Rule> {
         let (fault, [from, to]) = (&self.fault, self.fault.ends().ok()?);
-        let at = |peer| owners.iter().filter(move |(_, owner)| owner.is_at(&fault.project, peer));
+        let at = |peer| owners.iter().filter(move |(_, owner)| owner.is_at(self, peer));
         let ends = [(from, to.peer), (to, from.peer)].map(|(end @ LinkEnd { peer, port }, other)| {
-            let names = match peer {
+            let mut names: BTreeMap<IpAddr, String> = match peer {
                 LinkPeer::Host(name) => {
                     self.host.iter().map(|address| (*address, format!("@{name}"))).collect()
                 }
@@ -130,15 +142,42 @@ impl BrokenLink {
                 }
                 // The replicas of an isolated service still reach each other.
                 _ => at(peer)
-                    .filter(|(_, owner)| {
-                        peer != LinkPeer::All || peer == other || !owner.is_at(&fault.project, other)
-                    })
+                    .filter(|(_, owner)| peer != LinkPeer::All || peer == other || !owner.is_at(self, other))
                     .filter_map(|(address, owner)| Some((*address, owner.service.clone()?.service)))
                     .collect(),
             };
-            RuleEnd { names, port, is_outside: end.is_outside() }
+            let proxied = self.proxy_addresses(peer, other, owners);
+            names.extend(proxied.clone());
+            RuleEnd { names, port, is_outside: end.is_outside(), proxied: proxied.into_keys().collect() }
         });
         Some(Rule { id: self.id, ends, one_way: fault.one_way, effect: fault.effect })
+    }
+
+    /// The addresses at which the proxy takes the connections for the services at one end, each with its service. The proxy
+    /// makes connections of its own to the replicas, so only the way to these addresses tells their clients apart.
+    fn proxy_addresses(
+        &self,
+        peer: LinkPeer<'_>,
+        other: LinkPeer<'_>,
+        owners: &BTreeMap<IpAddr, &Container>,
+    ) -> BTreeMap<IpAddr, String> {
+        let mut addresses = BTreeMap::new();
+        for replica in &self.replicas {
+            let whole = LinkPeer::Service(&replica.service, None);
+            if peer != whole && (peer != LinkPeer::All || other == whole) {
+                continue;
+            }
+            let names: BTreeSet<String> =
+                replica.destinations().into_iter().flat_map(|(_, names)| names).collect();
+            let hosts =
+                owners.values().filter(|one| one.is_at(self, LinkPeer::All)).flat_map(|one| &one.hosts);
+            for (_, address) in hosts.filter(|(name, _)| names.contains(name)) {
+                if owners.get(address).is_none_or(|owner| owner.service.is_none()) {
+                    addresses.insert(*address, replica.service.clone());
+                }
+            }
+        }
+        addresses
     }
 }
 
@@ -170,7 +209,9 @@ pub(crate) fn routes(
     let ways = rules.iter().flat_map(|Rule { ends: [from, to], .. }| [(from, to), (to, from)]);
     let own_ways =
         ways.filter(|(near, _)| !near.is_outside && own.addresses().any(|one| near.names.contains_key(&one)));
-    let peers = own_ways.flat_map(|(_, far)| far.names.keys().map(|peer| (*peer, far.is_outside)));
+    let peers = own_ways.flat_map(|(_, far)| {
+        far.names.keys().map(|peer| (*peer, far.is_outside || far.proxied.contains(peer)))
+    });
     let route = |(peer, is_outside)| {
         let source = source_beside(peer).or_else(|| own.source_towards(peer).filter(|_| is_outside))?;
         Some(Route { peer, source, is_outside })
@@ -180,8 +221,8 @@ pub(crate) fn routes(
 
 /// Checks that the ends of a fault have a link. A service without containers passes.
 pub(crate) fn check(link: &BrokenLink, containers: &[Container]) -> Result<(), UnsuitableLink> {
-    let LinkFault { project, from, to, .. } = &link.fault;
-    let at = |peer| containers.iter().filter(move |container| container.is_at(project, peer));
+    let LinkFault { from, to, .. } = &link.fault;
+    let at = |peer| containers.iter().filter(move |container| container.is_at(link, peer));
     let is_inside = |host: &&IpAddr| {
         host.is_loopback() || at(LinkPeer::All).flat_map(Container::addresses).any(|own| own == **host)
     };
@@ -252,6 +293,7 @@ mod tests {
             id: 1,
             fault: LinkFault { project, from, to, one_way: true, effect: LinkEffect::Cut },
             host,
+            replicas: Vec::new(),
         }
     }
 
@@ -279,6 +321,39 @@ mod tests {
         assert_eq!(counts("@all", "@all"), [2, 2, 2, 0]);
         assert_eq!(counts("web", "db#1:5432"), [1, 0, 1, 0]);
         assert!(!containers[1].needs_relay(&[cut("web", "db#1")]));
+    }
+
+    #[test]
+    fn a_service_with_a_primary_is_its_replicas_and_the_addresses_of_its_names() {
+        let host = |name: &str, last: u8| (name.to_owned(), IpAddr::from([10, 0, 0, last]));
+        let holder = |id, address| Container { service: None, ..container(id, "", &[("net", address)]) };
+        let containers = [
+            Container {
+                hosts: vec![host("db", 8), host("mail", 7)],
+                ..container("web", "web", &[("net", "10.0.0.3")])
+            },
+            Container { hosts: vec![host("db-ro", 9)], ..container("1", "db-1", &[("net", "10.0.0.1")]) },
+            container("added-later", "db-2", &[("net", "10.0.0.2")]),
+            holder("primary", "10.0.0.8"),
+            holder("secondaries", "10.0.0.9"),
+        ];
+        let names = ["db".to_owned()].into();
+        let replica =
+            Replica { service: "db".to_owned(), slot: 1, has_primary: true, names, ..Replica::default() };
+        // The last number of each peer, with `*` if it has no relay.
+        let peers = |index: usize, from, to| {
+            let link = BrokenLink { replicas: vec![replica.clone()], ..cut(from, to) };
+            let owners = address_owners(&containers);
+            let found = routes(&containers[index], &[link.rule(&owners).unwrap()], &owners);
+            let text = |route: &Route| format!("{}{}", route.peer, if route.is_outside { "*" } else { "" });
+            Vec::from_iter(found.iter().map(text)).join(" ").replace("10.0.0.", "")
+        };
+        for (from, to) in [("web", "db"), ("db", "web"), ("db", "@all"), ("web", "@all")] {
+            assert_eq!(peers(0, from, to), "1 2 8* 9*", "{from} {to}");
+        }
+        assert_eq!(peers(1, "db", "@all"), "3", "the replicas still reach each other");
+        assert_eq!(peers(2, "db#2", "db"), "1 8* 9*");
+        assert_eq!(peers(2, "db#2", "db#1"), "1");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A fault in terms of addresses: which packets it concerns, and which of those it hits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use mesita_api::faults::LinkEffect;
@@ -28,6 +28,8 @@ pub(crate) struct RuleEnd {
     pub(crate) port: Option<u16>,
     /// Whether the addresses are outside the project, where no relay runs.
     pub(crate) is_outside: bool,
+    /// Those of the addresses at which the proxy stands for a service. No relay runs there either.
+    pub(crate) proxied: BTreeSet<IpAddr>,
 }
 
 /// The way that a packet takes between the two ends of a rule.

@@ -36,7 +36,34 @@ pub(super) async fn list(client: &Docker, faults: &[BrokenLink]) -> Result<Vec<C
     for container in containers.iter_mut().filter(|one| !one.is_running && one.has_fault(faults)) {
         add_coming_addresses(client, container, &mut taken).await?;
     }
+    add_hosts(client, &mut containers, faults).await?;
     Ok(containers)
+}
+
+/// Reads the names that the containers of projects with replicas got for their `/etc/hosts`. They tell the addresses of the proxy.
+pub(super) async fn add_hosts(
+    client: &Docker,
+    containers: &mut [Container],
+    faults: &[BrokenLink],
+) -> Result<(), RelayError> {
+    let has_replicas =
+        |project: &str| faults.iter().any(|link| link.fault.project == project && !link.replicas.is_empty());
+    for container in containers {
+        if !container.service.as_ref().is_some_and(|own| has_replicas(&own.project)) {
+            continue;
+        }
+        let found = match client.read_container(&container.id).await {
+            Err(error) if is_absent(&error) => continue,
+            other => other.map_err(EngineError::from)?,
+        };
+        let entries = found.host_config.and_then(|host| host.extra_hosts).unwrap_or_default();
+        let read = |entry: &String| {
+            let (name, address) = entry.split_once(':')?;
+            Some((name.to_owned(), address.parse().ok()?))
+        };
+        container.hosts = entries.iter().filter_map(read).collect();
+    }
+    Ok(())
 }
 
 /// The list has the addresses of a container only after its start. Its networks know them a little earlier, and those of
@@ -104,6 +131,7 @@ fn read(listed: ContainerSummary) -> Option<Container> {
         service: listed.labels.as_ref().and_then(service_of_container),
         number: listed.labels.as_ref().and_then(|labels| labels.get(CONTAINER_NUMBER)?.parse().ok()),
         gateways: networks.values().cloned().flat_map(gateways).collect(),
+        hosts: Vec::new(),
         is_running,
         is_new: listed.state == Some(State::CREATED),
         network_mode: listed.host_config.and_then(|host| host.network_mode).unwrap_or_default(),

@@ -13,6 +13,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use mesita_api::ApiError;
 use mesita_api::faults::Fault;
+use mesita_api::replicas::Replica;
 use mesita_docker::containerizer::owner_labels;
 use mesita_docker::engine::Engine;
 use tokio::sync::{mpsc, oneshot};
@@ -33,7 +34,7 @@ pub(crate) type Reply = oneshot::Sender<Result<(), ApiError>>;
 
 #[derive(Debug)]
 pub(crate) enum Command {
-    Add(u64, Fault, Reply),
+    Add(u64, Fault, Vec<Replica>, Reply),
     Remove(u64, Reply),
     Stop,
 }
@@ -53,12 +54,12 @@ pub(crate) async fn run(
             None => commands.recv().await,
         };
         match command {
-            Some(Command::Add(id, fault, reply)) => match engine.client().await {
+            Some(Command::Add(id, fault, replicas, reply)) => match engine.client().await {
                 Ok(client) => {
                     let supervisor =
                         supervisor.get_or_insert_with(|| Supervisor::new(client, &config, &traffic));
                     // A caller that has gone away does not know of the fault, and would never heal it.
-                    if let Err(Ok(())) = reply.send(supervisor.add(id, fault).await) {
+                    if let Err(Ok(())) = reply.send(supervisor.add(id, fault, replicas).await) {
                         supervisor.remove(id).await;
                     }
                 }
@@ -107,10 +108,12 @@ impl Supervisor {
         }
     }
 
-    async fn add(&mut self, id: u64, fault: Fault) -> Result<(), ApiError> {
+    async fn add(&mut self, id: u64, fault: Fault, replicas: Vec<Replica>) -> Result<(), ApiError> {
         self.relays.ensure_image().await?;
         let link = match fault {
-            Fault::Link(fault) => BrokenLink { id, host: targets::host_addresses(&fault).await?, fault },
+            Fault::Link(fault) => {
+                BrokenLink { id, host: targets::host_addresses(&fault).await?, fault, replicas }
+            }
             Fault::FullVolume { project, volume } => {
                 let name = targets::small_volume(&self.client, &project, &volume).await?;
                 return Ok(self.relays.fill(id, &name).await?);
@@ -119,6 +122,7 @@ impl Supervisor {
         };
         self.containers = containers::list(&self.client, &self.faults).await?;
         plan::check(&link, &self.containers).map_err(|reason| ApiError::Invalid(reason.to_string()))?;
+        containers::add_hosts(&self.client, &mut self.containers, std::slice::from_ref(&link)).await?;
         self.faults.push(link);
         let mut result = self.start_and_apply().await;
         for _ in 1..MAX_ATTEMPTS {

@@ -60,6 +60,9 @@ impl Services {
     fn condition_state(&self, dependency: &Dependency) -> ConditionState {
         let id = dependency.app_id.as_str();
         let Some(definitions) = self.definitions(id) else {
+            if self.view().is_scaled_away(id) {
+                return ConditionState::Met;
+            }
             return ConditionState::Impossible(format!("{id} does not exist"));
         };
         if dependency.condition != DependencyCondition::Completed && self.has_healthy_majority(id) {

@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_agent::containerizer::Archive;
 use mesita_base::time::Timestamp;
+use mesita_client::services::replica_sets::{ContainerChoice, ReplicaSets};
 use mesita_client::{ClientError, Result};
 use mesita_docker::containerizer::TaskContainer;
 use mesita_docker::engine::{ReadContainers as _, explain, is_absent, time_parameter};
@@ -34,32 +35,40 @@ pub struct Commit {
     pub pauses: bool,
 }
 
-/// The container of a service with this number, or else the first one. One-off containers have no number, and come last.
+/// The containers of a choice among those from [`ProjectContainers::list`], the best one first. One-off containers have no
+/// number, and come last.
+pub fn chosen(mut listed: Vec<ServiceContainer>, choice: &ContainerChoice) -> Vec<ServiceContainer> {
+    let place = |one: &ServiceContainer| choice.services.iter().position(|name| *name == one.service);
+    listed.retain(|one| {
+        place(one).is_some() && choice.number.is_none_or(|number| !one.is_one_off && one.number == number)
+    });
+    listed.sort_by_key(|one| (one.is_one_off, place(one)));
+    listed
+}
+
+/// The container of a service with this number, or else its primary or its first one. The number 0 counts as none.
 ///
 /// # Errors
 /// `listed`, from [`ProjectContainers::list`], has no such container.
-pub fn choose(listed: Vec<ServiceContainer>, service: &str, number: Option<u32>) -> Result<ServiceContainer> {
+pub fn choose(
+    listed: Vec<ServiceContainer>,
+    replicas: &ReplicaSets,
+    service: &str,
+    number: Option<u32>,
+) -> Result<ServiceContainer> {
     let number = number.filter(|number| *number > 0);
-    let mut own = listed.into_iter().filter(|container| container.service == service);
-    let found =
-        own.find(|container| number.is_none_or(|number| !container.is_one_off && container.number == number));
-    found.ok_or_else(|| {
+    chosen(listed, &replicas.choose(service, number)).into_iter().next().ok_or_else(|| {
         let which = number.map(|number| format!(" container #{number}")).unwrap_or_default();
         ClientError::not_found(format!("service {service:?} is not running{which}"))
     })
 }
 
-impl ProjectContainers {
-    /// Does what [`choose`] does, among the containers that run.
-    ///
-    /// # Errors
-    /// The engine does not answer, or no such container runs.
-    pub async fn running_one(&self, service: &str, number: Option<u32>) -> Result<ServiceContainer> {
-        let mut listed = self.list().await?;
-        listed.retain(ServiceContainer::is_running);
-        choose(listed, service, number)
-    }
+/// The service of each of these containers, without those of one-off tasks.
+pub fn service_names(listed: &[ServiceContainer]) -> impl Iterator<Item = &str> {
+    listed.iter().filter(|one| !one.is_one_off).map(|one| one.service.as_str())
+}
 
+impl ProjectContainers {
     /// The way to the processes and files of a container, by its id.
     pub fn enter(&self, id: &str) -> TaskContainer {
         TaskContainer::with_id(self.client.clone(), id)

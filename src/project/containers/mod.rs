@@ -14,7 +14,7 @@ mod service_graph;
 mod unowned;
 
 pub use events::ContainerEvent;
-pub use inside::{Commit, choose, split_tag};
+pub use inside::{Commit, choose, chosen, service_names, split_tag};
 pub use list::{ProjectContainers, ServiceContainer, engine_error};
 pub use log_reader::{Activity, LogLine, LogRange};
 pub use monitor::{Monitor, Subjects};

@@ -12,6 +12,7 @@ use mesita_api::kept_container::{KeptContainer, compose_labels};
 use mesita_api::projects::{Apply, Goal, ProjectChange, Removal, ServiceAction};
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Loaded};
 
@@ -99,6 +100,7 @@ impl<'a> PreparedApply<'a> {
         mut options: ApplyOptions,
         provide_images: impl AsyncFnOnce(&mut reader::Project) -> Result<()>,
     ) -> Result<Self> {
+        options.release.named = ReplicaSets::of_files(&loaded.project).expand(&options.release.named);
         select(&mut loaded.project, &options.release.named, !options.skips_dependencies);
         if loaded.project.services.is_empty() && !session.has_all_resources {
             return Err(ClientError::new("no service selected"));
@@ -263,9 +265,9 @@ impl<'a> PreparedApply<'a> {
     /// Warns of orphans, or removes those among the containers that the cluster does not own.
     async fn handle_orphans(&self, members: &[Member], mut unowned: Unowned<'_>) -> Result<()> {
         let files = &self.loaded.project;
-        let is_defined = |service: &String| {
-            files.services.contains_key(service) || files.disabled_services.contains_key(service)
-        };
+        // The release itself removes the replicas that an enabled service no longer has.
+        let is_defined =
+            |service: &String| files.enables(service) || files.disabled_services.contains_key(service);
         let orphans = members
             .iter()
             .filter(|one| if one.is_one_off { !one.is_running } else { !is_defined(&one.service) });

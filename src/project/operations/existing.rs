@@ -5,10 +5,8 @@ use std::path::{Path, PathBuf};
 
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, ServiceAction};
-use mesita_client::local::folder;
 use mesita_client::local::project::Project;
-use mesita_client::services::lookup;
-use mesita_client::services::state::{Instance, Service};
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader;
 use mesita_node::DirectoryUse;
@@ -29,6 +27,7 @@ pub struct ExistingProject<'a> {
     pub(super) files: Option<reader::Project>,
     /// The enabled services of the files. Without files, the services that exist.
     pub graph: ServiceGraph,
+    replicas: ReplicaSets,
     pub(super) engine: ProjectContainers,
     /// The containers on this engine. Empty if the user names a cluster that does not use it.
     pub(super) containers: Vec<ServiceContainer>,
@@ -76,27 +75,37 @@ impl<'a> ExistingProject<'a> {
         }
         let is_shared = found.as_ref().is_some_and(|found| found.cluster.own.is_none());
         let members = Member::list(&containers, status.as_ref().filter(|_| is_shared));
-        let graph = files
-            .as_ref()
-            .map_or_else(|| graph_without_files(&containers, status.as_ref()), ServiceGraph::of_project);
+        let existing = graph_without_files(&containers, status.as_ref());
+        let (graph, replicas) = match &files {
+            Some(files) => with_added_replicas(files, &existing.services()),
+            None => {
+                let replicas = replicas_without_files(&existing, found.as_ref(), &engine.project).await?;
+                (existing, replicas)
+            }
+        };
         let lock = lock.filter(|_| keeps_lock);
-        Ok(Self { session, project, files, graph, engine, containers, members, found, status, lock })
+        Ok(Self {
+            session,
+            project,
+            files,
+            graph,
+            replicas,
+            engine,
+            containers,
+            members,
+            found,
+            status,
+            lock,
+        })
     }
 
-    /// The named services, or all enabled ones.
+    /// The named services, or all enabled ones. The name of a service with templates stands for all its replicas.
     pub fn selected(&self, named: &[String]) -> BTreeSet<String> {
-        if named.is_empty() { self.graph.services() } else { named.iter().cloned().collect() }
-    }
-
-    /// Refuses the name of a set of replicas, which would select nothing. Without files, only the cluster knows such names.
-    ///
-    /// # Errors
-    /// One of `named` is such a name, or the cluster does not answer.
-    pub async fn refuse_replica_sets(&self, named: &[String]) -> Result<()> {
-        let unknown = &self.selected(named) - &self.graph.services();
-        let Some(found) = self.found.as_ref().filter(|_| !unknown.is_empty()) else { return Ok(()) };
-        let list = found.client.services().with_live_instances().await?;
-        unknown.iter().try_for_each(|name| refuse_replica_set(&list, &self.engine.project, name))
+        if named.is_empty() {
+            self.graph.services()
+        } else {
+            self.replicas.expand(named).into_iter().collect()
+        }
     }
 
     /// The containers of these services, without those of one-off tasks.
@@ -253,9 +262,26 @@ fn graph_without_files(containers: &[ServiceContainer], status: Option<&ProjectS
     graph
 }
 
-fn refuse_replica_set(list: &[(Service, Vec<Instance>)], project: &str, name: &str) -> Result<()> {
-    let own = lookup::replicas(list, Some(project), name).filter(|(one, _)| one.is_in(Some(project)));
-    folder::refuse_replicas(name, own.map(|(one, _)| one.name.as_str()).collect())
+/// The services of the files and their replicas, with those among the `existing` ones that `scale` has added.
+fn with_added_replicas(files: &reader::Project, existing: &BTreeSet<String>) -> (ServiceGraph, ReplicaSets) {
+    let mut graph = ServiceGraph::of_project(files);
+    existing.iter().filter(|name| files.enables(name)).for_each(|name| graph.add(name));
+    (graph, ReplicaSets::of_files_and_names(files, existing.iter().map(String::as_str)))
+}
+
+/// Only the cluster can tell the replica `db-1` from a plain service of that name.
+async fn replicas_without_files(
+    graph: &ServiceGraph,
+    found: Option<&FoundCluster>,
+    project: &str,
+) -> Result<ReplicaSets> {
+    let numbered = ReplicaSets::of_names(graph.services().iter().map(String::as_str));
+    match found {
+        Some(found) if numbered.names().next().is_some() => {
+            ReplicaSets::of_cluster(found.client.services(), project).await
+        }
+        _ => Ok(ReplicaSets::default()),
+    }
 }
 
 /// Refuses containers of a node that runs, but that this command has not found. The node would undo each change.
@@ -271,33 +297,4 @@ async fn check_owners(containers: &[ServiceContainer]) -> Result<()> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use mesita_api::replicas::REPLICA;
-    use mesita_api::task_labels::{PROJECT, SERVICE};
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_name_of_a_set_of_replicas_is_refused_without_files() {
-        let app = |project: &str, name: &str, set: Option<&str>| {
-            let replica = set.map(|set| json!({ "service": set }).to_string());
-            let labels = json!({ PROJECT: project, SERVICE: name, REPLICA: replica });
-            Instance::of_app(&json!({ "id": format!("/{project}/{name}"), "labels": labels }))
-        };
-        let list = [
-            app("shop", "db-1", Some("db")),
-            app("shop", "db-2", Some("db")),
-            app("shop", "web-1", None),
-            app("blog", "cache-1", Some("cache")),
-        ];
-        let error = refuse_replica_set(&list, "shop", "db").unwrap_err();
-        assert_eq!(error.message, "this command takes the replicas of db by their own names: db-1 db-2");
-        for name in ["db-1", "web", "cache"] {
-            assert_eq!(refuse_replica_set(&list, "shop", name), Ok(()));
-        }
-    }
 }

@@ -8,6 +8,7 @@ pub mod app;
 pub mod command;
 pub mod exit;
 pub mod output;
+pub mod replica;
 pub mod service;
 mod task;
 

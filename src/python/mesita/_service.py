@@ -51,7 +51,7 @@ class Service:
     """A service, or one of its replicas.
 
     Unless `replica` chooses one, signals, pauses and logs concern all replicas, and everything else that needs a single
-    container uses the first one. Times are in seconds.
+    container uses the primary of a service that has one, or else the first. Times are in seconds.
     """
 
     _driver: Driver = field(repr=False)

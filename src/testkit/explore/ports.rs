@@ -44,10 +44,12 @@ impl ObservedPort {
         original: &mesita_compose::reader::Project,
     ) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
-        for service in project.services() {
-            let Some(networking) = original.services.get(service.name()).map(|own| &own.networking) else {
-                continue;
-            };
+        for service in project.services().into_iter().chain(project.replica_sets()) {
+            let first = service.services().pop_first().unwrap_or_default();
+            let Some(defined) = original.services.get(&first) else { continue };
+            // The fixed ports of replicas lead to the primary, so they belong to the service as a whole.
+            let is_single_replica = defined.replica.is_some() && first == service.name();
+            let networking = &defined.networking;
             let published =
                 networking.ports.iter().map(|port| (port.container_port, port.protocol, port.host_port));
             let exposed = networking
@@ -61,6 +63,7 @@ impl ObservedPort {
                 // A service in the network of the host needs that port itself.
                 let declared = if let HostPort::Fixed(port) = host_port
                     && port != upstream.port()
+                    && !is_single_replica
                 {
                     Some(port)
                 } else {

@@ -12,11 +12,14 @@ use mesita_client::escape::shell_command;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader::OneOffChanges;
 use mesita_project::run::command::{self, CommandTask};
+use mesita_project::run::replica::{ReplicaRun, concerns_replicas};
 use mesita_project::run::service::{self, ServiceRun};
 use mesita_project::run::{TaskOptions, agent_for_input, app};
+use mesita_project::selection::select;
 use mesita_project::sources::Definitions;
 use mesita_project::start::Destination;
 use mesita_project::{cluster_search, one_off};
@@ -159,6 +162,11 @@ async fn run_service(arguments: &Run, global: &Global) -> Result<Exit> {
         _ => error,
     })?;
     let service = services.definition(&named.service.id).await?;
+    if let (Some(replica), Some(project)) = (&named.service.replica, &named.service.project) {
+        let deployed = &ReplicaSets::of_cluster(&services, project).await?;
+        ReplicaRun { deployed, has_command: !command.is_empty(), reporter: &printer }
+            .check_app(replica, &service)?;
+    }
     let app = app::task_of(&service, &options);
     let interrupt = &Interrupt::install()?;
     let console = Console { target: &target, no_tty: arguments.no_tty, printer, interrupt };
@@ -173,8 +181,9 @@ async fn run_from_file(
     global: &Global,
 ) -> Result<Exit> {
     let printer = global.printer();
-    let name = arguments.service().unwrap_or_default();
     definitions.rebuild = arguments.changes.build;
+    let mut destination = service::destination(&definitions, &global.cluster, &printer).await?;
+    let name = &Box::pin(keep_one_replica(&mut definitions, &destination, arguments, global)).await?;
     if let Some(loaded) = definitions.compose.as_mut().filter(|_| !arguments.changes.are_empty())
         && let Some(service) = loaded.project.services.get(name)
     {
@@ -187,7 +196,6 @@ async fn run_from_file(
         one_off::change_service(loaded, name, &changes, &folder::request()?)?;
     }
     let project = definitions.project()?;
-    let mut destination = service::destination(&definitions, &global.cluster, &printer).await?;
     let mut interrupt = Interrupt::install()?;
     let mut prepared = tokio::select! {
         run = Box::pin(ServiceRun::prepare(definitions, name, options, &mut destination, &printer)) => run?,
@@ -206,4 +214,28 @@ async fn run_from_file(
                 .await
         }
     }
+}
+
+/// The name of the service whose definition the task gets. If that is a replica, the others leave the definitions.
+async fn keep_one_replica(
+    definitions: &mut Definitions,
+    destination: &Destination,
+    arguments: &Run,
+    global: &Global,
+) -> Result<String> {
+    let typed = arguments.service().unwrap_or_default();
+    let files = definitions.compose.as_mut().map(|loaded| &mut loaded.project);
+    let Some(files) = files.filter(|files| concerns_replicas(files, typed)) else {
+        return Ok(typed.to_owned());
+    };
+    let deployed = &match destination {
+        Destination::Running(cluster, _) => {
+            ReplicaSets::of_cluster(&MarathonClient::new(&cluster.target)?, &files.name).await?
+        }
+        Destination::New(_) => ReplicaSets::default(),
+    };
+    let has_command = !arguments.words().is_empty() || arguments.changes.have_entrypoint();
+    let name = ReplicaRun { deployed, has_command, reporter: &global.printer() }.choose(files, typed)?;
+    select(files, std::slice::from_ref(&name), true);
+    Ok(name)
 }

@@ -38,7 +38,7 @@ async fn processes(names: &[String], target: &Target) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     let mut instances = Vec::new();
     for name in names {
-        instances.extend(running(&services, name, Purpose::Show).await?);
+        instances.extend(running(&services, name, None, Purpose::Show).await?);
     }
     let agents = NamesOfAgents::for_table(target, instances.iter()).await;
     let mut headings = vec!["SERVICE", "INSTANCE", "USER", "PID", "TIME", "COMMAND"];

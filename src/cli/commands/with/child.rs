@@ -43,7 +43,8 @@ pub(super) fn variables(node: &Node, project: Option<&Project>, line: &Value) ->
         ("MESITA_READY".to_owned(), line.to_string()),
     ];
     variables.extend(project.map(|project| ("COMPOSE_PROJECT_NAME".to_owned(), project.name().to_owned())));
-    for service in project.into_iter().flat_map(Project::services) {
+    let services = project.into_iter().flat_map(Project::services);
+    for service in services.chain(project.into_iter().flat_map(Project::replica_sets)) {
         let variable = |port: u16| {
             Some((address_variable(service.name(), port), service.address(port).ok()?.to_string()))
         };

@@ -290,7 +290,7 @@ fn addresses(project: &Project) -> Value {
         let reachable = |port: u16| Some((port.to_string(), json!(service.address(port).ok()?)));
         (service.name().to_owned(), Value::from_iter(service.ports().into_iter().filter_map(reachable)))
     };
-    project.services().into_iter().map(of_service).collect()
+    project.services().into_iter().chain(project.replica_sets()).map(of_service).collect()
 }
 
 /// Whether a service cannot start because it needs a secret, which a new cluster does not have.

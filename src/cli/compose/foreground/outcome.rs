@@ -15,8 +15,8 @@ pub(super) enum Abort {
 #[derive(Debug)]
 pub(super) struct Outcome {
     abort: Abort,
-    /// The value of `--exit-code-from`.
-    deciding_service: Option<String>,
+    /// The service of `--exit-code-from`, or its replicas.
+    deciding_services: Vec<String>,
     /// The code of the first exit of that service.
     deciding_code: Option<u8>,
     /// The code of the exit that has stopped the services.
@@ -25,13 +25,13 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn new(abort: Abort, deciding_service: Option<String>) -> Self {
-        Self { abort, deciding_service, deciding_code: None, aborting_code: None, is_interrupted: false }
+    pub(super) fn new(abort: Abort, deciding_services: Vec<String>) -> Self {
+        Self { abort, deciding_services, deciding_code: None, aborting_code: None, is_interrupted: false }
     }
 
     /// Notes the exit of a container.
     pub(super) fn on_exit(&mut self, service: &str, code: u8) {
-        if self.deciding_service.as_deref() == Some(service) {
+        if self.deciding_services.iter().any(|name| name == service) {
             self.deciding_code.get_or_insert(code);
         }
         if self.abort == Abort::OnExit || self.abort == Abort::OnFailure && code != 0 {
@@ -66,7 +66,7 @@ mod tests {
             (Abort::OnFailure, None, Some(1), 3),
             (Abort::OnExit, Some("test"), Some(0), 143),
         ] {
-            let mut outcome = Outcome::new(abort, from.map(str::to_owned));
+            let mut outcome = Outcome::new(abort, Vec::from_iter(from.map(str::to_owned)));
             let stops = [("setup", 0), ("db", 3), ("test", 143), ("test", 1)].map(|(service, code)| {
                 outcome.on_exit(service, code);
                 outcome.stops()

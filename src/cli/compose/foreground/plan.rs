@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Project;
 
@@ -90,11 +91,15 @@ pub(in crate::compose) struct Plan {
 impl Plan {
     /// `project` has only the services that `up` starts, and `named` those that the user names.
     pub(in crate::compose) fn new(flags: &AttachFlags, project: &Project, named: &[String]) -> Result<Self> {
+        let replicas = ReplicaSets::of_files(project);
+        let [named, attach, no_attach, deciding] =
+            [named, &flags.attach, &flags.no_attach, flags.exit_code_from.as_slice()]
+                .map(|names| replicas.expand(names));
         let is_unknown = |name: &&String| !project.services.contains_key(*name);
-        if let Some(name) = flags.exit_code_from.iter().find(is_unknown) {
+        if let Some(name) = deciding.iter().find(is_unknown) {
             return Err(ClientError::new(format!("no such service: {name}")));
         }
-        let unknown: Vec<&str> = flags.attach.iter().filter(is_unknown).map(String::as_str).collect();
+        let unknown: Vec<&str> = attach.iter().filter(is_unknown).map(String::as_str).collect();
         if !unknown.is_empty() {
             return Err(ClientError::new(format!(
                 "cannot attach to services not included in up: {}",
@@ -103,9 +108,9 @@ impl Plan {
         }
         let is_named = |name: &String| named.is_empty() || named.contains(name);
         let (mut attached, mut attached_names) = (BTreeSet::new(), Vec::new());
-        for (name, service) in project.services.iter().filter(|(name, _)| !flags.no_attach.contains(name)) {
+        for (name, service) in project.services.iter().filter(|(name, _)| !no_attach.contains(name)) {
             let by_default = service.shows_output && (flags.attach_dependencies || is_named(name));
-            if flags.attach.contains(name) || flags.attach.is_empty() && by_default {
+            if attach.contains(name) || attach.is_empty() && by_default {
                 attached.insert(name.clone());
                 let name_of =
                     |number| service.container_name.clone().unwrap_or_else(|| format!("{name}-{number}"));
@@ -116,13 +121,13 @@ impl Plan {
             project.services.keys().filter(|name| is_named(name)).cloned().collect();
         let mut watched =
             if named.is_empty() && !attached.is_empty() { attached.clone() } else { stopped.clone() };
-        watched.extend(flags.exit_code_from.clone());
+        watched.extend(deciding.clone());
         Ok(Self {
             attached,
             attached_names,
             watched,
-            stopped: stopped.into_iter().chain(flags.exit_code_from.clone()).collect(),
-            outcome: Outcome::new(flags.abort(), flags.exit_code_from.clone()),
+            stopped: stopped.into_iter().chain(deciding.clone()).collect(),
+            outcome: Outcome::new(flags.abort(), deciding),
             style: LineStyle {
                 no_color: flags.no_color,
                 no_prefix: flags.no_log_prefix,

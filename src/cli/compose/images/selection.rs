@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesita_client::Result;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_compose::reader::{Project, needed_services, summaries};
 use mesita_images::{BuilderChoice, ImageOptions};
 
@@ -22,7 +23,7 @@ pub(super) fn load(context: &Context, names: &[String], has_dependencies: bool) 
     let chosen = if has_dependencies || names.is_empty() {
         needed_services(&project.services, names)
     } else {
-        BTreeSet::from_iter(names.iter().cloned())
+        BTreeSet::from_iter(ReplicaSets::of_files(&project).expand(names))
     };
     project.services.retain(|name, _| chosen.contains(name));
     Ok(project)

@@ -35,11 +35,13 @@ pub(in crate::compose) struct Events {
 /// Prints events.
 pub(super) async fn run(arguments: Events, context: &Context) -> Result<()> {
     let (since, until) = (time(arguments.since.as_deref())?, time(arguments.until.as_deref())?);
-    let mut events = context.project_or_name(&[])?.containers().await?.events(since, until);
+    let project = context.project_or_name(&[])?;
+    let containers = project.containers().await?;
+    let mut events = containers.events(since, until);
+    let replicas = project.replicas(&arguments.services, &containers.list().await?, context).await;
+    let services = replicas.expand(&arguments.services);
     while let Some(ContainerEvent { time, action, container }) = events.try_next().await? {
-        if container.is_one_off
-            || !(arguments.services.is_empty() || arguments.services.contains(&container.service))
-        {
+        if container.is_one_off || !(services.is_empty() || services.contains(&container.service)) {
             continue;
         }
         let mut attributes = container.summary.labels.unwrap_or_default();

@@ -32,7 +32,7 @@ pub(in crate::compose) struct Images {
 /// Lists images.
 pub(super) async fn run(arguments: Images, context: &Context) -> Result<()> {
     let is_json = is_json(&arguments.format)?;
-    let scope = Scope::open(context, &[]).await?;
+    let scope = Scope::open_for_any(context, &arguments.services).await?;
     let containers = scope.of(&arguments.services);
     let ids: BTreeSet<&str> = containers.iter().map(|container| image_id(container)).collect();
     if arguments.quiet {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use mesita_client::services::replica_sets::ContainerChoice;
 use mesita_client::{ClientError, Result};
 use mesita_project::containers::{Activity, LogRange, Monitor, Subjects, choose, cluster_view};
 
@@ -55,7 +56,7 @@ pub(super) async fn run(arguments: Logs, context: &Context) -> Result<()> {
     let selected: Vec<_> = scope.listed.iter().filter(|one| subjects.includes(one)).cloned().collect();
     if arguments.index > 0 {
         // This fails if no container has the number.
-        choose(selected.clone(), &arguments.services[0], Some(arguments.index))?;
+        choose(selected.clone(), &scope.replicas, &arguments.services[0], Some(arguments.index))?;
     }
     scope.warn_of_other_machines(context, "logs").await;
     let mut awaited: BTreeSet<String> = selected.iter().map(|container| container.name.clone()).collect();
@@ -80,7 +81,7 @@ pub(super) async fn run(arguments: Logs, context: &Context) -> Result<()> {
                 context.printer.warning(&format!("the log of {} cannot be read: {cause}", container.name));
             }
             Activity::Exited(code) => {
-                let cluster = if container.is_managed { scope.cluster(context).await? } else { None };
+                let cluster = if container.is_managed { scope.project.cluster(context).await? } else { None };
                 let restarts =
                     cluster_view::will_run_again(&scope.containers, cluster.as_ref(), &container).await?;
                 printer.exit(&container, code, restarts).await?;
@@ -103,13 +104,19 @@ fn tail(text: &str) -> Result<Option<usize>> {
 }
 
 fn subjects(arguments: &Logs, scope: &Scope) -> Subjects {
-    let services = match &scope.project.loaded {
-        _ if !arguments.services.is_empty() => Some(arguments.services.iter().cloned().collect()),
+    if let ([name], 1..) = (arguments.services.as_slice(), arguments.index) {
+        let ContainerChoice { services, number } = scope.replicas.choose(name, Some(arguments.index));
+        return Subjects { services: Some(services.into_iter().collect()), number, ..Subjects::default() };
+    }
+    let names = match &scope.project.loaded {
+        _ if !arguments.services.is_empty() => arguments.services.clone(),
         Some(loaded) => {
             let shown = loaded.project.services.iter().filter(|(_, service)| service.shows_output);
-            Some(shown.map(|(name, _)| name.clone()).collect())
+            shown
+                .map(|(name, one)| one.replica.as_ref().map_or(name, |replica| &replica.service).clone())
+                .collect()
         }
-        None => None,
+        None => return Subjects::default(),
     };
-    Subjects { services, number: Some(arguments.index).filter(|index| *index > 0), ..Subjects::default() }
+    Subjects { services: Some(scope.replicas.expand(&names).into_iter().collect()), ..Subjects::default() }
 }

@@ -1,5 +1,7 @@
 //! `mesita compose port`: prints where a port of a service is published.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
 use clap::Args;
 use mesita_client::{ClientError, Result};
 use mesita_project::containers::{ServiceContainer, choose};
@@ -27,8 +29,14 @@ pub(in crate::compose) struct Port {
 pub(super) async fn run(arguments: Port, context: &Context) -> Result<()> {
     let Port { service, private_port, index, protocol } = arguments;
     let (mut scope, protocol) = (Scope::open(context, &[]).await?, protocol.to_lowercase());
+    let replicas = context.replicas(&service, &scope.listed).await?;
     scope.listed.retain(ServiceContainer::is_running);
-    let container = choose(scope.listed, &service, Some(index))?;
+    let container = choose(scope.listed, &replicas, &service, Some(index))?;
+    // The proxy listens at the fixed ports of replicas, so no container has them.
+    if let Some((address, port)) = replicas.published(&service, private_port).filter(|_| protocol == "tcp") {
+        let address = SocketAddr::new(address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()), port);
+        return context.printer.data(&[address.to_string()]);
+    }
     let (mut ports, name) = (ports(&container), &container.name);
     // A port without an address in its file also answers at `::1` and at the engine's gateway.
     ports.sort_by_key(|port| port.address != "127.0.0.1");

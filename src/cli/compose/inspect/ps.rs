@@ -73,7 +73,7 @@ pub(super) async fn run(mut arguments: Ps, context: &Context) -> Result<()> {
     scope.check(&arguments.names)?;
     let declared = scope.project.loaded.as_ref().filter(|_| !arguments.orphans);
     let mut shown = scope.of(&arguments.names);
-    shown.retain(|one| declared.is_none_or(|loaded| loaded.project.services.contains_key(&one.service)));
+    shown.retain(|one| declared.is_none_or(|loaded| loaded.project.enables(&one.service)));
     shown.retain(|one| match arguments.status.as_slice() {
         [] => arguments.all || one.is_running() && !one.is_one_off,
         states => states.contains(&one.state()),

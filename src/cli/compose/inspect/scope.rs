@@ -1,12 +1,10 @@
 //! What the commands of this group share: the project's containers on this engine, and the way to its cluster.
 
 use mesita_base::time::Timestamp;
-use mesita_client::local::project::Project;
-use mesita_client::local::{clusters, folder};
+use mesita_client::local::clusters;
 use mesita_client::logs::since;
-use mesita_client::services::projects::ProjectClient;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
-use mesita_project::cluster_search::{self, ProjectCluster, Search};
 use mesita_project::containers::{ProjectContainers, ServiceContainer, cluster_view};
 
 use crate::compose::context::{Context, NamedProject};
@@ -18,23 +16,34 @@ pub(super) struct Scope {
     pub(super) containers: ProjectContainers,
     /// All its containers, running or not.
     pub(super) listed: Vec<ServiceContainer>,
+    /// The replicas that the named services stand for.
+    pub(super) replicas: ReplicaSets,
 }
 
 impl Scope {
     /// Finds the project and lists its containers. The profiles of `services` are enabled.
     pub(super) async fn open(context: &Context, services: &[String]) -> Result<Self> {
-        let project = context.project_or_name(services)?;
+        Self::of_project(context, context.project_or_name(services)?, services).await
+    }
+
+    /// The same for commands that also take names that the files do not have.
+    pub(super) async fn open_for_any(context: &Context, services: &[String]) -> Result<Self> {
+        Self::of_project(context, context.project_or_name(&[])?, services).await
+    }
+
+    async fn of_project(context: &Context, project: NamedProject, services: &[String]) -> Result<Self> {
         let containers = project.containers().await?;
         let listed = containers.list().await?;
         if listed.is_empty() {
             containers.unlabeled_warning().await?.iter().for_each(|text| context.printer.warning(text));
         }
-        project.warn_of_replica_sets(services, &listed, context.printer);
-        Ok(Self { listed, project, containers })
+        let replicas = project.replicas(services, &listed, context).await;
+        Ok(Self { project, containers, listed, replicas })
     }
 
     /// The containers of these services, or of all if there are none, in the order of their names.
     pub(super) fn of(&self, services: &[String]) -> Vec<&ServiceContainer> {
+        let services = self.replicas.expand(services);
         let is_wanted = |one: &&ServiceContainer| services.is_empty() || services.contains(&one.service);
         let mut found: Vec<&ServiceContainer> = self.listed.iter().filter(is_wanted).collect();
         found.sort_by_key(|container| &container.name);
@@ -44,30 +53,9 @@ impl Scope {
     /// Refuses services that the files do not have.
     pub(super) fn check(&self, services: &[String]) -> Result<()> {
         let Some(loaded) = &self.project.loaded else { return Ok(()) };
-        let unknown = services.iter().find(|name| !loaded.project.services.contains_key(*name));
+        let defined = ReplicaSets::of_files(&loaded.project).expand(services);
+        let unknown = defined.iter().find(|name| !loaded.project.services.contains_key(*name));
         unknown.map_or(Ok(()), |name| Err(ClientError::new(format!("no such service: {name}"))))
-    }
-
-    fn place(&self) -> Result<Project> {
-        let folder = match &self.project.loaded {
-            Some(loaded) => loaded.project.folder.clone(),
-            None => folder::current_directory()?,
-        };
-        Ok(Project { name: Some(self.project.name.clone()), folder })
-    }
-
-    /// The cluster that runs the project, if there is one.
-    pub(super) async fn cluster(&self, context: &Context) -> Result<Option<ProjectClient>> {
-        let (place, options) = (self.place()?, &context.global.cluster);
-        let cluster = match &options.addr {
-            Some(address) => ProjectCluster::named(address, &place, options)?,
-            None => match Box::pin(cluster_search::search(&place, options)).await? {
-                Search::Found(cluster) => *cluster,
-                Search::Undecided(error) => return Err(error),
-                Search::OtherEngine(_) | Search::Absent => return Ok(None),
-            },
-        };
-        ProjectClient::new(&cluster.target, &self.project.name).map(Some)
     }
 
     /// Warns if the project also has containers on other machines. `verb` is the command of mesita that covers them.
@@ -76,9 +64,9 @@ impl Scope {
             // A cluster that was started for the project has only this machine. Without a node, an address or a container
             // of an agent, nothing points to any other cluster.
             let may_be_spread = context.global.cluster.addr.is_some()
-                || clusters::of_project(&self.place()?).is_none()
+                || clusters::of_project(&self.project.place()?).is_none()
                     && (self.listed.iter().any(|one| one.is_managed) || !clusters::nodes().is_empty());
-            match if may_be_spread { self.cluster(context).await? } else { None } {
+            match if may_be_spread { self.project.cluster(context).await? } else { None } {
                 Some(cluster) => cluster.status().await,
                 None => Ok(None),
             }

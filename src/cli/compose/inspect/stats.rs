@@ -54,7 +54,7 @@ pub(in crate::compose) struct Stats {
 /// Prints the figures, once or again and again.
 pub(super) async fn run(arguments: Stats, context: &Context) -> Result<()> {
     let format = RowFormat::parse(&arguments.format, COLUMNS)?;
-    let mut scope = Scope::open(context, &[]).await?;
+    let mut scope = Scope::open_for_any(context, arguments.service.as_slice()).await?;
     let mut earlier: Option<BTreeMap<String, ContainerStatsResponse>> = None;
     loop {
         let mut shown = scope.of(arguments.service.as_slice());

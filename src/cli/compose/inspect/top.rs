@@ -22,7 +22,7 @@ pub(in crate::compose) struct Top {
 
 /// Lists processes.
 pub(super) async fn run(arguments: Top, context: &Context) -> Result<()> {
-    let scope = Scope::open(context, &[]).await?;
+    let scope = Scope::open_for_any(context, &arguments.services).await?;
     let mut running = scope.of(&arguments.services);
     running.retain(|container| container.is_running());
     let answers =

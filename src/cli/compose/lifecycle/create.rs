@@ -49,9 +49,7 @@ pub(in crate::compose) struct Create {
 impl Create {
     /// Reads the files, and changes them as the flags say.
     pub(super) fn load(&self, context: &Context) -> Result<Loaded> {
-        let mut loaded = context.load(&self.services)?;
-        scale::set(&mut loaded.project, &scale::parse(&self.scale)?)?;
-        Ok(loaded)
+        scale::load(context, &self.services, &scale::parse(&self.scale)?)
     }
 
     /// What the flags and Compose's variables ask for.

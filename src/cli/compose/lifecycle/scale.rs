@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
-use mesita_compose::reader::Project;
+use mesita_compose::reader::{Loaded, Request};
 use mesita_project::operations::ApplyOptions;
 use mesita_project::release::ReleaseOptions;
 
@@ -26,8 +27,7 @@ pub(in crate::compose) struct Scale {
 pub(super) async fn run(arguments: Scale, context: &Context) -> Result<()> {
     let scales = parse(&arguments.scales)?;
     let named: Vec<String> = scales.keys().cloned().collect();
-    let mut loaded = context.load(&named)?;
-    set(&mut loaded.project, &scales)?;
+    let loaded = load(context, &named, &scales)?;
     let options = ApplyOptions {
         release: ReleaseOptions { named, ..ReleaseOptions::default() },
         skips_dependencies: arguments.no_deps,
@@ -50,11 +50,14 @@ pub(super) fn parse(texts: &[String]) -> Result<BTreeMap<String, u32>> {
     scales.collect()
 }
 
-/// Gives services other numbers of containers than their files do.
-pub(super) fn set(project: &mut Project, scales: &BTreeMap<String, u32>) -> Result<()> {
-    for (name, scale) in scales {
-        let service = project.services.get_mut(name);
+/// Reads the project for the `named` services, with other numbers of containers than its files have.
+pub(super) fn load(context: &Context, named: &[String], scales: &BTreeMap<String, u32>) -> Result<Loaded> {
+    let request = Request { replica_counts: scales.clone(), ..context.request(named)? };
+    let mut loaded = context.load_request(&request)?;
+    let replicas = ReplicaSets::of_files(&loaded.project);
+    for (name, scale) in scales.iter().filter(|(name, _)| !replicas.contains(name)) {
+        let service = loaded.project.services.get_mut(name);
         service.ok_or_else(|| ClientError::new(format!("no such service: {name}")))?.replicas = *scale;
     }
-    Ok(())
+    Ok(loaded)
 }

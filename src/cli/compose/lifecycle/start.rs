@@ -21,11 +21,7 @@ pub(in crate::compose) struct Start {
     wait_timeout: u32,
 }
 
-pub(super) async fn run(mut arguments: Start, context: &Context) -> Result<()> {
-    // This undoes `mesita stop`, which takes one name for all replicas.
-    if !arguments.services.is_empty() {
-        arguments.services = context.with_replicas(&arguments.services);
-    }
+pub(super) async fn run(arguments: Start, context: &Context) -> Result<()> {
     let existing = context.existing(&arguments.services).await?;
     let services = existing.graph.with_dependencies(existing.selected(&arguments.services));
     if let Some(problem) = existing.nothing_to_start(&services) {

@@ -26,10 +26,7 @@ impl Context {
     /// Finds the project that the flags mean. The profiles of the `named` services are enabled.
     pub(super) async fn existing(&self, named: &[String]) -> Result<ExistingProject<'_>> {
         let NamedProject { name, loaded } = self.project_or_name(named)?;
-        let existing =
-            ExistingProject::find(self.session(), name, loaded.map(|loaded| loaded.project)).await?;
-        Box::pin(existing.refuse_replica_sets(named)).await?;
-        Ok(existing)
+        ExistingProject::find(self.session(), name, loaded.map(|loaded| loaded.project)).await
     }
 
     /// Gets the images of the selected services, and writes the request for them.

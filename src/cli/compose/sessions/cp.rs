@@ -3,9 +3,10 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use futures_util::future::try_join_all;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Exit, Result};
 use mesita_project::containers::copy::{copy_in, copy_out};
-use mesita_project::containers::{ServiceContainer, choose};
+use mesita_project::containers::{ServiceContainer, choose, chosen};
 
 use super::target::{EnteredContainer, Index, containers};
 use crate::compose::context::Context;
@@ -51,7 +52,9 @@ pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit> {
             name,
             task: Box::new(containers.enter(&id).giving_files_to_user(arguments.archive)),
         };
-        Ok(chosen(containers.list().await?, service, &arguments)?.into_iter().map(enter).collect())
+        let listed = containers.list().await?;
+        let replicas = context.replicas(service, &listed).await?;
+        Ok(copied_containers(listed, &replicas, service, &arguments)?.into_iter().map(enter).collect())
     };
     let mut chosen =
         if arguments.archive { here.await } else { arguments.index.enter(service, context, here).await }?;
@@ -84,11 +87,17 @@ pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit> {
 }
 
 /// The containers of the service that the flags choose.
-fn chosen(mut listed: Vec<ServiceContainer>, service: &str, arguments: &Cp) -> Result<Vec<ServiceContainer>> {
+fn copied_containers(
+    listed: Vec<ServiceContainer>,
+    replicas: &ReplicaSets,
+    service: &str,
+    arguments: &Cp,
+) -> Result<Vec<ServiceContainer>> {
     if let Some(number) = arguments.index.index.filter(|number| *number > 0) {
-        return Ok(vec![choose(listed, service, Some(number))?]);
+        return Ok(vec![choose(listed, replicas, service, Some(number))?]);
     }
-    listed.retain(|container| container.service == service && (arguments.all || !container.is_one_off));
+    let mut listed = chosen(listed, &replicas.choose(service, None));
+    listed.retain(|container| arguments.all || !container.is_one_off);
     if listed.is_empty() {
         return Err(ClientError::new(format!("no container found for service {service:?}")));
     }

@@ -20,11 +20,11 @@ pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) ->
     let project = context.project_or_name(services)?;
     let containers = project.containers().await?;
     let mut listed = containers.list().await?;
-    project.warn_of_replica_sets(services, &listed, context.printer);
+    let services = project.replicas(services, &listed, context).await.expand(services);
     listed.retain(|container| {
         let is_chosen = match &project.loaded {
             _ if !services.is_empty() => services.contains(&container.service),
-            Some(loaded) => loaded.project.services.contains_key(&container.service),
+            Some(loaded) => loaded.project.enables(&container.service),
             None => true,
         };
         is_chosen && container.is_running() && !container.is_one_off

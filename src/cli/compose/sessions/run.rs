@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use clap::Args;
 use mesita_api::projects::OneOff;
 use mesita_client::{ClientError, Exit, Result};
-use mesita_compose::reader::OneOffChanges;
+use mesita_compose::reader::{Loaded, OneOffChanges};
 use mesita_docker::containerizer::AttachRequest;
 use mesita_project::one_off::{OneOffTask, change_service};
 use mesita_project::operations::{ApplyOptions, PreparedRun, RunOutcome};
+use mesita_project::run::replica::{ReplicaRun, concerns_replicas};
 
 use super::target::Streams;
-use crate::compose::context::Context;
+use crate::compose::context::{Context, NamedProject};
 use crate::compose::images::{ImageFlags, PullFlag};
 use crate::compose::usage::truth;
 use crate::interaction::attach::{OnSignal, attach};
@@ -102,6 +103,7 @@ pub(super) async fn run(arguments: Run, context: &Context) -> Result<Exit> {
 async fn prepare<'a>(arguments: &Run, streams: Streams, context: &'a Context) -> Result<PreparedRun<'a>> {
     let (named, command) = arguments.words.split_at(1);
     let mut loaded = context.load(named)?;
+    let named = &[Box::pin(defining_service(arguments, &loaded, context)).await?];
     let one_off = OneOff {
         name: arguments.changes.name.clone().unwrap_or_default(),
         ends_with_client: !arguments.detach,
@@ -135,4 +137,21 @@ async fn prepare<'a>(arguments: &Run, streams: Streams, context: &'a Context) ->
     (options.release.named, options.release.removes_orphans) = (named.to_vec(), arguments.remove_orphans);
     let prepared = Box::pin(context.prepare(loaded, options, images)).await?;
     Box::pin(PreparedRun::connect(prepared, task)).await
+}
+
+/// The name of the service or replica whose definition the task gets.
+async fn defining_service(arguments: &Run, loaded: &Loaded, context: &Context) -> Result<String> {
+    let typed = &arguments.words[0];
+    if !concerns_replicas(&loaded.project, typed) {
+        return Ok(typed.clone());
+    }
+    if arguments.use_aliases {
+        let problem =
+            format!("with --use-aliases, the task would get connections that are meant for {typed}");
+        return Err(ClientError::new(problem).hint("give the task a name of its own with --name"));
+    }
+    let project = NamedProject { name: loaded.project.name.clone(), loaded: Some(loaded.clone()) };
+    let deployed = &project.deployed_replicas(context).await?.unwrap_or_default();
+    let has_command = arguments.words.len() > 1 || arguments.changes.have_entrypoint();
+    ReplicaRun { deployed, has_command, reporter: &context.printer }.choose(&loaded.project, typed)
 }

@@ -4,12 +4,14 @@ use std::io::IsTerminal as _;
 
 use clap::Args;
 use mesita_agent::containerizer::RunningTask;
+use mesita_api::projects::ServiceStatus;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::instances;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
 use mesita_project::cluster_search;
-use mesita_project::containers::{ProjectContainers, ServiceContainer};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, choose};
 
 use crate::compose::context::Context;
 use crate::interaction::terminal::InputKind;
@@ -36,7 +38,10 @@ impl Index {
         context: &Context,
     ) -> Result<(ProjectContainers, ServiceContainer)> {
         let containers = containers(context).await?;
-        let container = containers.running_one(service, self.index).await?;
+        let mut listed = containers.list().await?;
+        let replicas = context.replicas(service, &listed).await?;
+        listed.retain(ServiceContainer::is_running);
+        let container = choose(listed, &replicas, service, self.index)?;
         Ok((containers, container))
     }
 
@@ -62,21 +67,18 @@ impl Index {
 
     async fn enter_through_nodes(self, service: &str, context: &Context) -> Result<Vec<EnteredContainer>> {
         let target = cluster_search::of_current_folder(&context.global.cluster, &context.printer).await?;
-        let status =
-            ProjectClient::new(&target, &project_name(context)?)?.status().await?.unwrap_or_default();
+        let project = project_name(context)?;
+        let client = ProjectClient::new(&target, &project)?;
+        let status = client.status().await?.unwrap_or_default();
+        let replicas = ReplicaSets::of_cluster(client.services(), &project).await?;
+        let choice = replicas.choose(service, self.index.filter(|number| *number > 0));
         let (known, mut entered) = (instances::tasks(&target).await?, Vec::new());
-        let number = self.index.filter(|number| *number > 0).map(|number| number.to_string());
-        for own in status.services.get(service).iter().flat_map(|service| &service.tasks) {
-            let name = own.container.clone().unwrap_or_else(|| own.task_id.clone());
-            let is_chosen = number.is_none() || name.rsplit(['-', '_']).next() == number.as_deref();
-            if is_chosen && own.state == "TASK_RUNNING" {
-                entered.push(EnteredContainer {
-                    name,
-                    task: instances::enter(&target, &known, &own.task_id).await?,
-                });
+        for own in choice.services.iter().filter_map(|name| status.services.get(name)) {
+            for (name, task_id) in running_tasks(own, choice.number) {
+                entered
+                    .push(EnteredContainer { name, task: instances::enter(&target, &known, task_id).await? });
             }
         }
-        entered.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
         if entered.is_empty() {
             if !cluster_search::is_remote(&target)
                 && let Some(warning) = containers(context).await?.unlabeled_warning().await?
@@ -87,6 +89,20 @@ impl Index {
         }
         Ok(entered)
     }
+}
+
+/// The running tasks of a service, or the one with this number: the name of its container, and its id.
+fn running_tasks(service: &ServiceStatus, number: Option<u32>) -> Vec<(String, &str)> {
+    let number = number.map(|number| number.to_string());
+    let mut found = Vec::new();
+    for task in service.tasks.iter().filter(|task| task.state == "TASK_RUNNING") {
+        let name = task.container.clone().unwrap_or_else(|| task.task_id.clone());
+        if number.is_none() || name.rsplit(['-', '_']).next() == number.as_deref() {
+            found.push((name, task.task_id.as_str()));
+        }
+    }
+    found.sort_by(|(one, _), (other, _)| (one.len(), one).cmp(&(other.len(), other)));
+    found
 }
 
 /// The name of the project. Its files are read only if they have to give it.

@@ -55,6 +55,16 @@ impl Project {
     pub fn any_service(&self, name: &str) -> Option<&Service> {
         self.services.get(name).or_else(|| self.disabled_services.get(name))
     }
+
+    /// Whether a name is that of an enabled service, or of a further replica that `scale` may have given to one.
+    #[must_use]
+    pub fn enables(&self, name: &str) -> bool {
+        if self.any_service(name).is_some() {
+            return self.services.contains_key(name);
+        }
+        mesita_api::replicas::split_name(name)
+            .is_some_and(|(set, _)| self.services.values().any(|service| service.is_replica_of(set)))
+    }
 }
 
 /// A network of the engine.

@@ -96,6 +96,10 @@ pub(in crate::reader) fn change(
     service.labels.extend(changes.labels.clone());
     service.healthcheck = Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() });
     (service.replicas, service.restart, service.container_name) = (1, Restart::No, None);
+    if service.replica.is_some() {
+        // The engine would lead the other replicas to the task.
+        service.networking.hostname = None;
+    }
     (service.ingress, service.schedule, service.replica, service.primary_check) =
         (Vec::new(), None, None, None);
     // The task runs once, on a node on which its service could run.

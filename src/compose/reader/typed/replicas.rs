@@ -9,9 +9,8 @@ use super::process::health_test;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{HealthTest, NetworkMode, Service};
 use crate::reader::problem::ProblemKind;
+use crate::reader::replicas::MAX_REPLICAS;
 
-/// Most replicas with an identity. Each needs an address on each machine, in a network that may have only 250.
-const MAX_REPLICAS: u32 = 50;
 /// The defaults of the check for the primary, in milliseconds.
 const INTERVAL_MS: u64 = 500;
 const TIMEOUT_MS: u64 = 2_000;

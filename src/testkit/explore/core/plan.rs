@@ -80,7 +80,7 @@ impl Plan {
     /// Each fault, from the start of the command. Among those of one kind, faults that requests depend on come first.
     pub(crate) fn new(baseline: &Baseline) -> Self {
         let effects = [Effect::Hang, Effect::Reset, Effect::Delay];
-        // The cluster refuses faults between a replica with a primary and a service that is no replica.
+        // Clients reach a service with a primary by its own name, so the cluster refuses faults between them and one replica.
         let is_possible = |link: &&ServicePair| {
             !matches!(
                 link.each_ref().map(|name| baseline.replicas.get(name)),
