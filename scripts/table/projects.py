@@ -141,12 +141,6 @@ class IsolatedProject(Project):
     def address(self, service: str, port: int) -> str:
         return self._exported[f"MESITA_SERVICE_{service.upper()}_{port}"]
 
-    def ingress_addresses(self) -> list[str]:
-        url = json.loads(self._exported["MESITA_READY"]).get("ingress")
-        if url is None:
-            raise CheckFailed("MESITA_READY does not say where the ingress of a test listens")
-        return [url.removeprefix("http://").rstrip("/")]
-
     def _stop(self) -> None:
         if self._holder is not None:
             self._holder.finish().checked()

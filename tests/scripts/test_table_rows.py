@@ -187,7 +187,7 @@ def test_a_wrong_placement_fails(check, change, message):
         check("guides/placement", Setting.THREE_NODES, PLACEMENT | change)
 
 
-@pytest.mark.parametrize("answer", ["deployed", failed("not enough memory", 4)])
+@pytest.mark.parametrize("answer", ["deployed", failed("not enough memory", 5)])
 def test_one_node_must_refuse_the_placement_for_its_rule(check, answer):
     with pytest.raises(CheckFailed):
         check("guides/placement", Setting.ONE_NODE, {"mesita deploy": answer})

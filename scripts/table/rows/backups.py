@@ -88,7 +88,8 @@ def check_declaration(cell: Cell) -> None:
     project.lab.call("start_store")
     back_up_and_restore(project, POSTGRES, cell.source.command("mesita volume backup shop_data"))
     [backup] = project.query("volume backups shop_data")["backups"]
-    expect_in("the backup", str(backup), "s3://backups/shop")
+    place = backup["file"]["store"]["s3"]
+    expect_equal("the place of the backup", f"{place['bucket']}/{place['prefix']}", "backups/shop/")
     project.lab.call("stop_store")
 
 
@@ -121,17 +122,14 @@ def back_up_and_restore(project: Project, recipe: Recipe, backup_command: str) -
         """Returns the start time of the container's first process, in ticks since the boot."""
         return project.inside("db", "cut -d ' ' -f 22 /proc/1/stat")
 
-    def expect_verified() -> None:
-        [backup] = project.query(f"volume backups {volume}")["backups"]
-        expect_equal("the backup is verified", bool(backup.get("verified")), True)
-
     eventually(lambda: ask(recipe.create))
     ask(recipe.insert)
     started = start_of_database()
     project.run(backup_command)
     expect_equal("the start of the database after the backup", start_of_database(), started)
     if "verify_command" in (project.folder / "compose.yaml").read_text():
-        expect_verified()
+        [backup] = project.query(f"volume backups {volume}")["backups"]
+        expect_equal("the backup is verified", bool(backup.get("verified")), True)
     ask(recipe.insert)
     expect_equal("the rows before the restore", ask(recipe.count), "2")
     project.run(f"mesita volume restore {volume} --yes")

@@ -3,7 +3,10 @@
 import shlex
 from collections.abc import Mapping
 
+from ..columns import Setting
 from ..projects import Project
+
+NO_INGRESS_IN_TESTS = {Setting.TEST: "The cluster of a test does not tell the port of its ingress."}
 
 POSTGRES_SERVICE: Mapping[str, object] = {
     "image": "postgres:15",

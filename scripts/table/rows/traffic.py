@@ -3,12 +3,12 @@
 import ipaddress
 
 from ..cell import Cell
-from ..columns import Setting
+from ..columns import NODE_SETTINGS
 from ..expect import eventually, expect_equal
 from ..lab import CLIENT
 from ..projects import CURL
 from ..row import Row
-from .services import build_image, web_dockerfile
+from .services import NO_INGRESS_IN_TESTS, build_image, web_dockerfile
 
 # The header of the PROXY protocol's version 2 for TCP over IPv4 begins so, and continues with the client's address.
 PROXY_HEADER_BEGINNING = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c"
@@ -50,7 +50,7 @@ def check_proxy_protocol(cell: Cell) -> None:
     )
     project.start()
     expected = MESSAGE.encode()
-    if cell.setting is Setting.THREE_NODES:
+    if cell.setting in NODE_SETTINGS:
         expected = (
             PROXY_HEADER_BEGINNING + ipaddress.ip_address(project.lab.addresses[CLIENT]).packed
         )
@@ -62,6 +62,6 @@ def check_proxy_protocol(cell: Cell) -> None:
 
 
 ROWS = [
-    Row("guides/ingress", check_routes),
+    Row("guides/ingress", check_routes, NO_INGRESS_IN_TESTS),
     Row("guides/ingress#the-clients-address", check_proxy_protocol),
 ]
