@@ -40,7 +40,17 @@ services:
       interval: 3s
       start_period: 2m
     pre_stop:
-      - command: [sh, -c, "! curl -fs localhost:8008/primary || patronictl -c /patroni.yaml switchover --force"]
+      # Just after the end of another replica, no secondary may be synchronous yet.
+      - command:
+          - sh
+          - -c
+          - |
+            for _ in $$(seq 10); do
+              curl -fs localhost:8008/primary | grep -q streaming || exit 0
+              patronictl -c /patroni.yaml switchover --force | grep Successfully && exit 0
+              sleep 2
+            done
+            exit 1
     stop_grace_period: 1m
 
   etcd:

@@ -9,6 +9,8 @@ bootstrap:
     ttl: 20
     loop_wait: 2
     retry_timeout: 6
+    # Only the synchronous secondary can take over, and that lacks no row. After a restore, all replicas seem to lag far behind.
+    maximum_lag_on_failover: 9000000000000000000
     # A commit waits until a second replica has it, and only that one can take over.
     synchronous_mode: true
     synchronous_mode_strict: true

@@ -352,7 +352,8 @@ pub struct Backup {
     /// Why its archive could not be removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removal_failure: Option<String>,
-    /// The size of the archive before it with the same volumes and the same format.
+    /// The size of the archive before it with the same volumes and the same format. After a drop to less than half, it stays the
+    /// size before that drop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_bytes: Option<u64>,
     /// When its service has last worked on it.

@@ -71,6 +71,14 @@ pub struct Declaration {
     pub is_blocked: bool,
 }
 
+impl Backup {
+    /// Whether it has less than half of [`Self::previous_bytes`].
+    #[must_use]
+    pub fn has_shrunk(&self) -> bool {
+        self.previous_bytes.is_some_and(|before| before >= MIN_COMPARED_BYTES && self.bytes < before / 2)
+    }
+}
+
 impl Schedule {
     /// The policy of a declared schedule.
     #[must_use]
@@ -175,6 +183,19 @@ impl VolumeRecord {
         }
     }
 
+    /// The last backup, if it is so much smaller than earlier ones that data may be lost.
+    #[must_use]
+    pub fn shrunk_backup(&self) -> Option<&Backup> {
+        self.backups.iter().rfind(|one| !one.is_of_old_copy).filter(|last| last.has_shrunk())
+    }
+
+    /// The backup with which that one is compared.
+    #[must_use]
+    pub fn backup_before_drop(&self) -> Option<&Backup> {
+        let size = self.shrunk_backup()?.previous_bytes?;
+        self.backups.iter().rfind(|one| !one.is_of_old_copy && one.bytes == size)
+    }
+
     /// Why the last backups of the volume `name` may be of no use although they were written, each as a sentence.
     #[must_use]
     pub fn doubts(&self, name: &str) -> Vec<String> {
@@ -187,10 +208,15 @@ impl VolumeRecord {
                 one.verification_failure.as_ref()?
             ))
         });
-        let shrunk = self.backups.iter().rfind(|one| !one.is_of_old_copy).and_then(|last| {
-            let before = last.previous_bytes.filter(|before| *before >= MIN_COMPARED_BYTES && last.bytes < before / 2)?;
-            let (number, percent) = (last.number, last.bytes.saturating_mul(100) / before);
-            Some(format!("the backup {number} of {name} has only {percent} % of the size of the one before; check that no data is lost"))
+        let shrunk = self.shrunk_backup().map(|last| {
+            let percent = last.bytes.saturating_mul(100) / last.previous_bytes.unwrap_or(1);
+            let remedy = self.backup_before_drop().map_or_else(String::new, |full| {
+                format!(". The backup {0} stays until `mesita volume backups --rm {0}`, which ends this warning", full.number)
+            });
+            format!(
+                "the backup {} of {name} has only {percent} % of the size of an earlier one; check that no data is lost{remedy}",
+                last.number
+            )
         });
         unproved.into_iter().chain(shrunk).collect()
     }

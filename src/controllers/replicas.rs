@@ -3,6 +3,7 @@
 use mesita_api::deploy_policy::NodeProperty;
 use mesita_api::replicas::Role;
 use mesita_api::transfers::{Phase, Purpose, Transfer};
+use mesita_definitions::roles::{ReportedRole, primary_problem};
 use mesita_definitions::{AppSpec, Instance};
 
 use crate::{Health, KnownAgent, View};
@@ -13,17 +14,64 @@ pub(crate) fn is_planned_stop(transfer: &Transfer) -> bool {
         && !transfer.backs_up_old_copy()
 }
 
+/// Whether an app is a replica of a service with `primary`.
+pub(crate) fn has_primary(app: &AppSpec) -> bool {
+    app.replica.as_ref().is_some_and(|replica| replica.has_primary)
+}
+
 impl View {
     /// All replicas of the service to which an app belongs. None if it is no replica.
     pub fn replicas(&self, id: &str) -> Vec<&AppSpec> {
-        let Some(set) = self.app(id).and_then(AppSpec::replica_set_id) else { return Vec::new() };
+        match self.app(id).and_then(AppSpec::replica_set_id) {
+            Some(set) => self.replicas_of_service(set),
+            None => Vec::new(),
+        }
+    }
+
+    /// The same for the id that they share, such as `/shop/db`.
+    pub(crate) fn replicas_of_service(&self, set: &str) -> Vec<&AppSpec> {
         let apps = self.app_ids_from(set).take_while(|id| id.starts_with(set)).filter_map(|id| self.app(id));
         apps.filter(|app| app.replica_set_id() == Some(set)).collect()
+    }
+
+    /// Whether an id is that of a replica that has gone, because its service has fewer now. A release that scales the service
+    /// alone leaves the dependencies of the others as they are.
+    pub fn is_scaled_away(&self, id: &str) -> bool {
+        let Some((set, slot)) = mesita_api::replicas::split_name(id) else { return false };
+        let count = self.app(&format!("{set}-1")).and_then(|first| first.deploy.numbered_replicas);
+        self.app(id).is_none() && count.is_some_and(|count| slot > count)
     }
 
     /// Whether an app is a replica that runs as the primary.
     pub(crate) fn is_primary(&self, id: &str) -> bool {
         self.statuses(id).any(|status| status.role == Some(Role::Primary))
+    }
+
+    /// What a replica says of itself.
+    pub(crate) fn role_of(&self, id: &str) -> Option<Role> {
+        self.statuses(id).find_map(|status| status.role)
+    }
+
+    /// Why the service of a replica does not have exactly one primary, although it should.
+    pub(crate) fn primary_problem(&self, app: &AppSpec) -> Option<String> {
+        if !has_primary(app) {
+            return None;
+        }
+        let mut replicas = self.replicas(app.id());
+        let declared = app.deploy.numbered_replicas.map_or(replicas.len(), |count| count as usize);
+        replicas.retain(|replica| replica.instances() > 0);
+        let roles = replicas.iter().map(|one| ReportedRole {
+            replica: one.id().rsplit('/').next().unwrap_or_default(),
+            role: self.role_of(one.id()),
+        });
+        primary_problem(&Vec::from_iter(roles), declared)
+    }
+
+    /// The id of a replica that `mesita stop` has removed from the service of this one.
+    pub(crate) fn removed_replica(&self, app: &AppSpec) -> Option<String> {
+        let set = app.replica_set_id()?;
+        let mut ids = (1..=app.deploy.numbered_replicas?).map(|slot| format!("{set}-{slot}"));
+        ids.find(|id| self.app(id).is_none())
     }
 
     /// Whether a replica is healthy, and nothing is about to stop it.
@@ -61,12 +109,7 @@ impl View {
         let mut others = self.replicas(id).into_iter().filter(|other| {
             other.id() != id && held.is_none_or(|held| held.services.iter().all(|one| one != other.id()))
         });
-        // `mesita stop` removes the app of a replica.
-        let mut ids = (1..=app.deploy.numbered_replicas.unwrap_or(0))
-            .filter_map(|slot| Some(format!("{}-{slot}", app.replica_set_id()?)));
-        let down = ids
-            .find(|id| self.app(id).is_none())
-            .or_else(|| Some(others.clone().find(is_down)?.id().to_owned()));
+        let down = self.removed_replica(app).or_else(|| Some(others.clone().find(is_down)?.id().to_owned()));
         if let Some(down) = down {
             return Some(format!(
                 "{id} runs on until {down} is healthy, because only one replica may be down; `mesita stop` overrules that"
@@ -86,10 +129,8 @@ impl View {
     /// The volumes that the replicas have in the place of a volume of one of them. Without a primary there are none, because
     /// nothing says that the replicas have the same data: they may be shards.
     pub fn replica_volumes(&self, volume: &str) -> Vec<(&AppSpec, &str)> {
-        let owners = self
-            .apps_with_volume(volume)
-            .filter_map(|id| self.app(id))
-            .filter(|app| app.replica.as_ref().is_some_and(|own| own.has_primary));
+        let owners =
+            self.apps_with_volume(volume).filter_map(|id| self.app(id)).filter(|app| has_primary(app));
         let mut places =
             owners.filter_map(|app| Some((app.id(), app.volumes().position(|name| name == volume)?)));
         let Some((id, place)) = places.next() else { return Vec::new() };

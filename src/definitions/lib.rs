@@ -33,6 +33,7 @@ mod ports;
 mod projects;
 mod replicated;
 mod reservations;
+pub mod roles;
 pub mod routes;
 mod secrets;
 mod service_ports;
@@ -49,8 +50,8 @@ pub use apps::Apps;
 pub use canonical::{ReadError, UnknownKeys, read};
 pub use check::check;
 pub use coexist::{
-    DataMount, commonly_used_data, data_on_host, overlap_warning, shared_address, shared_data,
-    uses_host_paths, writes_to_host, written_host_path,
+    DataMount, commonly_used_data, contested_data, contested_data_or_address, data_on_host, overlap_warning,
+    shared_address, shared_data, uses_host_paths, writes_to_host, written_host_path,
 };
 pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};
@@ -63,7 +64,7 @@ pub use groups::{
 };
 pub use health_checks::{CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec, HealthProbe};
 pub use images::{ImageChange, Images, ImagesInUse, MAX_IMAGES, StoredImage};
-pub use labels::{Dependency, DependencyCondition, RestartPolicy};
+pub use labels::{CLUSTER_ONLY_LABELS, Dependency, DependencyCondition, RestartPolicy};
 pub use merge::merge;
 pub use operations::{OperationRecord, Operations, OperationsUpdate};
 pub use owners::{ProjectAccess, with_owners};

@@ -240,7 +240,12 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
     meter.begin("reading the archive", manifest.bytes);
     let mut appliers = Vec::new();
     for (name, root) in volumes {
-        appliers.push((counterpart(name, volumes.len(), &manifest.volumes)?.as_bytes(), Applier::new(root)));
+        let source = counterpart(name, volumes.len(), &manifest.volumes)?.as_bytes();
+        // The second one would be empty afterwards.
+        if appliers.iter().any(|(other, _)| *other == source) {
+            return Err(no_counterpart(name, volumes.len(), &manifest.volumes));
+        }
+        appliers.push((source, Applier::new(root)));
     }
     let mut buffer = vec![0; BLOCK_BYTES];
     for member in members {
@@ -260,16 +265,44 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
     Ok(manifest)
 }
 
-/// The volume in an archive that has the data for one of `wanted` volumes: its own, or the only one.
+/// The volume in an archive that has the data for one of `wanted` volumes: its own, the only one, or the same one of another
+/// replica or another project.
 fn counterpart<'a>(name: &str, wanted: usize, present: &'a [String]) -> Result<&'a str> {
     let only = present.first().filter(|_| wanted == 1 && present.len() == 1);
-    own_volume(name, present).or(only).map(String::as_str).ok_or_else(|| {
-        let remedy = if wanted > 1 { "; `--only` restores one volume alone" } else { "" };
-        TransferError::lasting(format!(
-            "the backup has no data for the volume {name}, only for {}{remedy}",
-            present.join(", ")
-        ))
-    })
+    let of_replicas: Vec<&String> =
+        present.iter().filter(|other| differs_in_one_number(name, other)).collect();
+    let of_replica = of_replicas.first().copied().filter(|_| of_replicas.len() == 1);
+    let found = own_volume(name, present).or(only).or(of_replica).or_else(|| of_other_project(name, present));
+    found.map(String::as_str).ok_or_else(|| no_counterpart(name, wanted, present))
+}
+
+fn no_counterpart(name: &str, wanted: usize, present: &[String]) -> TransferError {
+    let remedy = if wanted > 1 { "; `--only` restores one volume alone" } else { "" };
+    let present = present.join(", ");
+    TransferError::lasting(format!(
+        "the backup has no data for the volume {name}, only for {present}{remedy}"
+    ))
+}
+
+/// The volume that has the most words at its end in common with this one, as `shop_data` has with `store_data`.
+fn of_other_project<'a>(name: &str, present: &'a [String]) -> Option<&'a String> {
+    let common_words =
+        |other: &str| name.rsplit('_').zip(other.rsplit('_')).take_while(|(a, b)| a == b).count();
+    let most = present.iter().map(|other| common_words(other)).max().filter(|most| *most > 0)?;
+    let best: Vec<&String> = present.iter().filter(|other| common_words(other) == most).collect();
+    if let [only] = best[..] { Some(only) } else { None }
+}
+
+/// Whether two names are like `shop_data-1` and `shop_data-2`.
+fn differs_in_one_number(one: &str, other: &str) -> bool {
+    fn parts(name: &str) -> Vec<&[u8]> {
+        name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).collect()
+    }
+    let one = parts(one);
+    let other = parts(other);
+    let different: Vec<_> = one.iter().zip(&other).filter(|(a, b)| a != b).collect();
+    one.len() == other.len()
+        && matches!(different[..], [(a, b)] if a[0].is_ascii_digit() && b[0].is_ascii_digit())
 }
 
 /// Splits the path of a member into its volume and the rest.

@@ -423,3 +423,40 @@ fn no_entry_leads_out_of_the_volume() {
     }
     assert_eq!(fs::metadata(&secret).map(|status| (status.len(), status.nlink())).ok(), Some((6, 1)));
 }
+
+/// Reads an archive of volumes with these names into others. Returns the name of the source that each target has got.
+fn sources_of_targets(sources: &[&str], targets: &[&str]) -> Result<Vec<String>> {
+    let folder = tempfile::tempdir().expect("a folder");
+    let volume = |name: &&str| ((*name).to_owned(), tempfile::tempdir_in(&folder).expect("made").keep());
+    let sources: Vec<_> = sources.iter().map(volume).collect();
+    sources.iter().for_each(|(name, root)| fs::write(root.join("name"), name).expect("written"));
+    let mut bytes = Vec::new();
+    archive::write(&sources, &mut bytes, &ProgressMeter::default()).expect("written");
+    let targets: Vec<_> = targets.iter().map(volume).collect();
+    archive::read(&mut bytes.as_slice(), &targets, &ProgressMeter::default())?;
+    Ok(targets.iter().map(|(_, root)| fs::read_to_string(root.join("name")).unwrap_or_default()).collect())
+}
+
+#[test]
+fn an_archive_of_two_volumes_fills_those_of_another_replica_or_project() {
+    for (sources, targets) in [
+        (["disk1-2", "disk2-2"], ["disk1-10", "disk2-10"]),
+        (["shop_data", "shop_uploads"], ["my_store_data", "my_store_uploads"]),
+        (["shop_db_data", "shop_web_data"], ["store_db_data", "store_web_data"]),
+    ] {
+        assert_eq!(sources_of_targets(&sources, &targets).expect("read"), sources);
+    }
+}
+
+#[test]
+fn an_archive_is_refused_if_its_volumes_do_not_fit_one_to_one() {
+    for (sources, targets) in [
+        (["disk1-2", "disk2-2"], &["disk3-2"][..]),
+        (["disk1-2", "disk2-2"], &["disk1-x"]),
+        (["shop_db_data", "shop_web_data"], &["store_data"]),
+        (["shop_data", "shop_uploads"], &["shop_data", "shop_more_data"]),
+    ] {
+        let refusal = sources_of_targets(&sources, targets).expect_err("refused").reason;
+        assert!(refusal.contains("no data for the volume"), "{refusal}");
+    }
+}

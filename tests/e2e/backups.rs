@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::engine;
+use crate::engine::{engine, remove_volumes_named};
 use crate::harness::needs::is_root;
 use crate::ingress::set_secret;
 use crate::nodes::{Node, command};
@@ -107,11 +107,7 @@ impl Shop {
 impl Drop for Shop {
     fn drop(&mut self) {
         drop(self.try_run("down --volumes"));
-        let all = engine("GET", "/volumes", b"").1;
-        let names = all["Volumes"].as_array().into_iter().flatten().filter_map(|one| one["Name"].as_str());
-        for name in names.filter(|name| name.contains(&self.folder.name)) {
-            engine("DELETE", &format!("/volumes/{name}"), b"");
-        }
+        remove_volumes_named(&self.folder.name);
     }
 }
 

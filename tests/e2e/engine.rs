@@ -122,3 +122,12 @@ impl Drop for ContainerCleanup {
         remove_containers_of(&own_run_id());
     }
 }
+
+/// Removes the volumes whose names contain a text, also old copies.
+pub(crate) fn remove_volumes_named(part: &str) {
+    let all = engine("GET", "/volumes", b"").1;
+    let names = all["Volumes"].as_array().into_iter().flatten().filter_map(|one| one["Name"].as_str());
+    for name in names.filter(|name| name.contains(part)) {
+        engine("DELETE", &format!("/volumes/{name}"), b"");
+    }
+}

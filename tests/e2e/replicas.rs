@@ -10,13 +10,14 @@ use mesita_base::time::Clock as _;
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{containers_of, engine, networks_of};
+use crate::engine::{containers_of, engine, networks_of, remove_volumes_named};
 use crate::harness::needs::is_root;
 use crate::several_machines;
 use crate::support::{own_run_id, wait_for};
 
-/// Serves its name and its starts over HTTP, and greets with its name on port 7.
-const SERVER: &str = "echo $ME > /data/index.html; echo start >> /data/starts; httpd -p 80 -h /data; \
+/// Serves its name and its starts over HTTP, and greets with its name on port 7. The first replica begins as the primary.
+const SERVER: &str = "[ $ME != db-1 ] || [ -e /data/starts ] || touch /data/primary; \
+                      echo $ME > /data/index.html; echo start >> /data/starts; httpd -p 80 -h /data; \
                       exec busybox nc -ll -p 7 -e sh -c 'echo $ME; cat'";
 
 fn file(shop: &ComposeFolder, replicas: u32) -> Value {
@@ -37,6 +38,11 @@ fn await_page(shop: &ComposeFolder, address: &str, wanted: &str) {
     });
 }
 
+fn move_role(shop: &ComposeFolder, from: &str, to: &str) {
+    shop.says(&["exec", from, "busybox", "rm", "/data/primary"]);
+    shop.says(&["exec", to, "touch", "/data/primary"]);
+}
+
 #[track_caller]
 fn assert_refused(shop: &ComposeFolder, line: &str, words: &str) {
     let output = shop.run(&Vec::from_iter(line.split(' ')));
@@ -55,11 +61,11 @@ fn names_and_ports_follow_the_primary_and_its_connections_are_reset() {
     // Only root can give a running container the names of later services.
     shop.says(&["up", "-d", "web"]);
     shop.says(&["up", "-d", "db"]);
-    let explained = shop.says(&["explain", "db"]);
-    assert!(
-        explained.contains("succeeds in 0 replicas") && explained.contains("share a machine"),
-        "{explained}"
-    );
+    shop.says(&["exec", "db", "busybox", "rm", "/data/primary"]);
+    let explained = wait_for("the warning", || {
+        Some(shop.says(&["explain", "db"])).filter(|said| said.contains("succeeds in 0 replicas"))
+    });
+    assert!(explained.contains("share a machine"), "{explained}");
 
     for (primary, other) in [("db-2", "db-1"), ("db-1", "db-2")] {
         shop.says(&["exec", primary, "touch", "/data/primary"]);
@@ -118,10 +124,7 @@ fn a_replica_keeps_its_volume_when_it_restarts_and_while_it_is_scaled_away() {
     await_page(&shop, "db-1/starts", "start\nstart\n");
 
     for (line, words) in [
-        ("scale db 5", "deploy.replicas"),
         ("compose scale db-1=2", "a replica has one instance"),
-        ("compose stop db", "by their own names: db-1 db-2"),
-        ("run db true", "by their own names"),
         ("up -d db-3", "no service \"db-3\""),
         ("volume replace db", "no single replica"),
         ("volume replace web", "no single replica"),
@@ -129,10 +132,6 @@ fn a_replica_keeps_its_volume_when_it_restarts_and_while_it_is_scaled_away() {
     ] {
         assert_refused(&shop, line, words);
     }
-    let named = crate::support::output_of(
-        shop.command(&["compose", "down", "-v", "db"]).env("COMPOSE_PROJECT_NAME", &shop.name),
-    );
-    assert!(!named.status.success(), "the refusal is not taken for missing files");
     for line in ["stop db", "start db", "scale db-2 0"] {
         shop.says(&Vec::from_iter(line.split(' ')));
     }
@@ -158,7 +157,6 @@ fn a_test_in_process_reaches_the_new_primary_after_the_loss_of_an_agent() {
         assert_ne!(first.agent().await?, second.agent().await?);
         let reach =
             |name| Command::shell(format!("until [ \"$(wget -qO- db)\" = {name} ]; do sleep 0.2; done"));
-        first.write_file("/data/primary", "").await?;
         second.exec(reach("db-1")).await?.check()?;
         let outage = cluster.lose_agent(first.agent().await?).await?;
         second.write_file("/data/primary", "").await?;
@@ -216,7 +214,7 @@ fn the_primary_gets_its_port_when_that_is_free_and_stays_reachable_through_an_up
     assert!(!refused.status.success() && said.contains(&holder), "{said}");
     drop(taken);
     shop.says(&["up", "-d"]);
-    shop.says(&["exec", "db-2", "touch", "/data/primary"]);
+    move_role(&shop, "db-1", "db-2");
     await_page(&shop, "postgres", "db-2\n");
     let greeting =
         wait_for("the port", || BufReader::new(TcpStream::connect(address).ok()?).lines().next()?.ok());
@@ -249,4 +247,70 @@ fn a_service_that_gets_templates_ends_before_its_replica_uses_the_volume() {
         shop.says(&["up", "-d"]);
         await_page(&shop, "db/starts", &format!("{}start\n", "start\nend\n".repeat(starts)));
     }
+}
+
+#[test]
+fn only_its_own_check_gives_a_replica_a_role_and_a_release_needs_exactly_one_primary() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let mut file = file(&shop, 2);
+    file["services"]["db"]["healthcheck"] = json!({ "test": "exit 0", "interval": "1s", "timeout": "1m" });
+    file["services"]["db"]["x-mesita"]["primary"] = json!({ "test": "[ -e /data/primary ]" });
+    shop.save(&file);
+    shop.says(&["up", "-d"]);
+    for replica in ["db-1", "db-2"] {
+        wait_for("the engine's own check", || {
+            shop.containers(replica).into_iter().find(|one| one["State"]["Health"]["Status"] == "healthy")
+        });
+    }
+    move_role(&shop, "db-1", "db-2");
+    await_page(&shop, "db", "db-2\n");
+    await_page(&shop, "db-ro", "db-1\n");
+
+    shop.says(&["exec", "db-1", "touch", "/data/primary"]);
+    let both = "succeeds in 2 replicas (db-1, db-2)";
+    wait_for("the second claim", || shop.says(&["explain", "db"]).contains(both).then_some(()));
+    assert_refused(&shop, "deploy --timeout 2s", both);
+}
+
+#[test]
+fn a_replicated_database_is_restored_as_a_whole_and_hands_its_role_over_when_it_shrinks() {
+    let Some(shop) = ComposeFolder::new().filter(|_| is_root()) else { return };
+    let save = |replicas| {
+        let mut file = file(&shop, replicas);
+        let db = &mut file["services"]["db"];
+        db["x-mesita"]["primary"] = json!({ "test": "[ $$(cat /data/leader) = $$ME ]" });
+        let hand_over = "[ $$(cat /data/leader) != $$ME ] || echo | busybox nc db-1 8";
+        db["pre_stop"] = json!([{ "command": ["sh", "-c", hand_over] }]);
+        db["stop_grace_period"] = json!("1m");
+        db["command"][2] = json!(
+            "trap exit TERM; [ -e /data/leader ] || echo db-3 > /data/leader; httpd -p 80 -h /data; \
+             busybox nc -ll -p 8 -e sh -c 'echo $$ME > /data/leader' & wait"
+        );
+        shop.save(&file);
+    };
+    save(3);
+    shop.says(&["up", "-d"]);
+    shop.says(&["exec", "db-2", "sh", "-c", "echo orders > /data/rows"]);
+    shop.says(&["volume", "backup", "data-2", "--to", "good.tar"]);
+    for replica in ["db-1", "db-2", "db-3"] {
+        shop.says(&["exec", replica, "sh", "-c", "echo deleted > /data/rows"]);
+    }
+    let remedy = format!("`mesita volume restore /{}/db --from FILE`", shop.name);
+    assert_refused(&shop, "volume restore data-2 --from good.tar --yes", &remedy);
+    let said = shop.says(&["volume", "restore", "db", "--from", "good.tar", "--yes"]);
+    assert_eq!(said.matches("restored ").count(), 3, "{said}");
+    for replica in ["db-1", "db-2", "db-3"] {
+        assert_eq!(shop.says(&["exec", replica, "cat", "/data/rows"]), "orders\n");
+    }
+
+    save(1);
+    let plan = shop.says(&["plan"]).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(plan.contains(&format!("db leaves the data in {0}_data-2, {0}_data-3;", shop.name)), "{plan}");
+    shop.says(&["up", "-d"]);
+    assert_eq!(shop.says(&["exec", "db", "cat", "/data/leader"]), "db-1\n");
+    assert!(shop.containers("db-2").is_empty() && shop.containers("db-3").is_empty());
+
+    // `down` keeps old copies, and the volumes that the file no longer has.
+    shop.says(&["down"]);
+    remove_volumes_named(&shop.name);
 }

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use mesita_api::interfaces::cluster::BrokenLink;
-use mesita_api::replicas::Role;
 use mesita_client::Result;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::services::primaries::primary_problem;
 use mesita_client::services::state::Instance;
 use mesita_project::deployments::explanation::explanation;
 
@@ -36,8 +36,8 @@ pub(crate) async fn explain(arguments: &Explain, target: &Target) -> Result<Repo
         }
         let instances: Vec<&Instance> =
             lookup::replicas(&list, None, id).flat_map(|(_, instances)| instances).collect();
-        let warnings =
-            replica_warnings(&instances, service.replica.as_ref().is_some_and(|replica| replica.has_primary));
+        let mut warnings = placement_warnings(&instances);
+        warnings.extend(primary_problem(&list, id));
         lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
         json["warnings"] = serde_json::json!(warnings);
     }
@@ -48,7 +48,7 @@ pub(crate) async fn explain(arguments: &Explain, target: &Target) -> Result<Repo
     Ok(Report { json, items: Some("reasons"), lines, ids: vec![service.id] })
 }
 
-fn replica_warnings(instances: &[&Instance], has_primary: bool) -> Vec<String> {
+fn placement_warnings(instances: &[&Instance]) -> Vec<String> {
     let together = instances.iter().enumerate().filter_map(|(at, one)| {
         let other = instances[..at].iter().find(|other| other.agent_id == one.agent_id)?;
         Some(format!(
@@ -56,9 +56,5 @@ fn replica_warnings(instances: &[&Instance], has_primary: bool) -> Vec<String> {
             other.service, one.service
         ))
     });
-    let claims = instances.iter().filter(|one| one.role == Some(Role::Primary)).count();
-    let of_roles = (has_primary && claims != 1).then(|| {
-        format!("the check in x-mesita.primary succeeds in {claims} replicas; clients need exactly one")
-    });
-    together.chain(of_roles).collect()
+    together.collect()
 }

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::client::{MarathonClient, if_found, if_served, member, typed};
+use super::lookup;
 use super::outage::through_outage;
 use super::projects::if_allowed;
 use super::volumes::{ListedVolume, VOLUMES_PATH};
@@ -50,8 +51,39 @@ pub struct BackupList {
     pub schedules: Vec<Value>,
     /// The numbers of removed backups whose archives still exist.
     pub removals: Vec<u64>,
+    /// The numbers of the backups whose declared verifications have no result yet.
+    pub verifying: Vec<u64>,
     /// The backups of the cluster's own state, a list of [`ClusterSchedule`]. One of a later version must not hide the rest.
     pub cluster: Value,
+}
+
+/// The transfers that one request begins.
+#[derive(Debug, Deserialize)]
+pub struct JointTransfers {
+    /// The one that a client follows.
+    #[serde(flatten)]
+    pub first: Transfer,
+    /// The others.
+    #[serde(default)]
+    pub joint: Vec<Transfer>,
+}
+
+impl JointTransfers {
+    /// The warnings of all, each once.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.first.warnings.clone();
+        for text in self.joint.iter().flat_map(|transfer| &transfer.warnings) {
+            if !warnings.contains(text) {
+                warnings.push(text.clone());
+            }
+        }
+        warnings
+    }
+
+    /// The names of all volumes.
+    pub fn names(&self) -> Vec<String> {
+        std::iter::once(&self.first).chain(&self.joint).flat_map(Transfer::names).collect()
+    }
 }
 
 enum WriteRequest {
@@ -90,8 +122,31 @@ impl OperationClient {
 
     /// Begins a transfer, or with `is_dry_run` only returns it.
     pub async fn begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Transfer> {
+        Ok(self.begin_joint(request, is_dry_run).await?.first)
+    }
+
+    /// The same for a request that may begin several, as the restore of replicas does. They end together.
+    pub async fn begin_joint(&self, request: &TransferRequest, is_dry_run: bool) -> Result<JointTransfers> {
         self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), WriteRequest::Post(json!(request)))
             .await
+    }
+
+    /// The id of the service with replicas that a user means, if the name is not that of a volume.
+    pub async fn replicated_service(&self, typed: &str) -> Result<Option<String>> {
+        let list = self.services.with_live_instances().await?;
+        let mut replicas = lookup::replicas(&list, self.services.project(), typed);
+        let Some(id) = replicas.find_map(|(service, _)| service.replica_set_id()) else { return Ok(None) };
+        let volume = self.volume_name(typed).await?;
+        if self.copies().await?.iter().any(|known| known.name == volume) {
+            if volume == typed {
+                return Ok(None);
+            }
+            return Err(ClientError::usage(format!(
+                "{typed} is the short name of a service and of a volume"
+            ))
+            .hint(format!("type {id} for the replicas, or {volume} for the volume")));
+        }
+        Ok(Some(id.to_owned()))
     }
 
     /// The open transfers, and the last ones that have ended.

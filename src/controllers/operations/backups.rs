@@ -160,7 +160,11 @@ impl View {
                 && one.volumes == transfer.names()
                 && (one.file.is_encrypted(), one.file.is_dump()) == (file.is_encrypted(), file.is_dump())
         };
-        let previous_bytes = record.backups.iter().rfind(is_comparable).map(|one| one.bytes);
+        // A second empty backup is no all-clear.
+        let previous_bytes = match record.backups.iter().rfind(is_comparable) {
+            Some(previous) if previous.has_shrunk() => previous.previous_bytes,
+            previous => previous.map(|one| one.bytes),
+        };
         record.backups.push(Backup {
             number: transfer.number,
             time: transfer.released.unwrap_or(transfer.started),
@@ -222,6 +226,12 @@ impl View {
             return Err(MarathonError::Exists(format!(
                 "a restore or a verification reads the backup {number}; wait for its end"
             )));
+        }
+        let record = draft.volume(self.records(), owner(backup));
+        // The operator accepts the smaller size.
+        if record.backup_before_drop().is_some_and(|full| full.number == number) {
+            let later = record.backups.iter_mut().filter(|one| one.number > number);
+            later.for_each(|one| one.previous_bytes = None);
         }
         self.delete_backup(backup.clone(), &mut draft, now);
         let answer = match self.cleaning_agent(&deletion(&backup.file)) {

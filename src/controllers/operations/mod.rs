@@ -28,6 +28,7 @@ mod progress;
 mod rebalancing;
 mod records;
 mod recovery_plan;
+mod replica_restores;
 mod requests;
 mod schedules;
 mod surveys;

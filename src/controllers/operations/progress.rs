@@ -150,7 +150,8 @@ impl Operations {
             }
             Part::Transfer(transfer, work) => {
                 let work = self.transfers.entry(transfer.number).or_insert(*work);
-                work.advance_transfer(turn, agenda, &self.surveys, &transfer)
+                let early_end = work.advance_transfer(turn, agenda, &self.surveys, &transfer);
+                early_end.or_else(|| self.advance_together(turn, &transfer))
             }
             Part::Migration => self.migration.advance(turn, agenda),
             Part::Autoscaling => self.autoscaler.advance(turn, agenda),

@@ -18,6 +18,7 @@ use super::Scale;
 
 /// The kinds of records. A key is one of these, a slash, and a name.
 const TRANSFER: &str = "transfer";
+const JOINT: &str = "joint-transfers";
 const CLEANUP: &str = "cleanup";
 const SCALE: &str = "scale";
 const MIGRATION: &str = "migration";
@@ -37,6 +38,8 @@ pub(super) struct Cleanup {
 #[derive(Debug, Default)]
 pub struct Records {
     pub(super) transfers: BTreeMap<u64, Transfer>,
+    /// The numbers of transfers that go through their phases together, by the first of them.
+    joint: BTreeMap<String, Vec<u64>>,
     pub(super) volumes: BTreeMap<String, VolumeRecord>,
     pub(super) cleanups: BTreeMap<String, Cleanup>,
     /// By app id.
@@ -64,6 +67,7 @@ impl Records {
         }
         match key.split_once('/') {
             Some((TRANSFER, number)) => set(&mut self.transfers, number.parse().unwrap_or(0), text),
+            Some((JOINT, first)) => set(&mut self.joint, first.to_owned(), text),
             Some((CLEANUP, name)) => set(&mut self.cleanups, name.to_owned(), text),
             Some((SCALE, id)) => set(&mut self.scales, id.to_owned(), text),
             Some((MIGRATION, _)) => self.migration = parse(text),
@@ -87,6 +91,11 @@ impl Records {
 
     pub(super) fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
         self.transfers.values().filter(|transfer| transfer.phase.is_open())
+    }
+
+    /// The numbers of the joint transfers to which one belongs. `None` if it goes alone.
+    pub(super) fn joint_numbers(&self, number: u64) -> Option<&[u64]> {
+        self.joint.values().map(Vec::as_slice).find(|numbers| numbers.contains(&number))
     }
 
     /// The record of a volume, which may be empty.
@@ -174,6 +183,16 @@ impl RecordsDraft {
 
     pub(super) fn put_transfer(&mut self, transfer: &Transfer) {
         self.set(TRANSFER, &transfer.number.to_string(), Some(transfer));
+    }
+
+    pub(super) fn put_joint_transfers(&mut self, transfers: &[Transfer]) {
+        transfers.iter().for_each(|transfer| self.put_transfer(transfer));
+        let numbers: Vec<u64> = transfers.iter().map(|transfer| transfer.number).collect();
+        self.set(JOINT, &numbers[0].to_string(), Some(&numbers));
+    }
+
+    pub(super) fn remove_joint_record(&mut self, numbers: &[u64]) {
+        self.set(JOINT, &numbers[0].to_string(), None::<&Vec<u64>>);
     }
 
     pub(super) fn remove_transfer(&mut self, number: u64) {

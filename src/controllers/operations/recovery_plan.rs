@@ -53,7 +53,7 @@ impl View {
     }
 
     /// Whether no machine that answers is known to have the current copy of a volume, and no transfer brings one.
-    fn is_lost(&self, name: &str) -> bool {
+    pub(super) fn is_lost(&self, name: &str) -> bool {
         let Some(record) = self.records().volumes.get(name).filter(|_| self.enforces_copies()) else {
             return false;
         };

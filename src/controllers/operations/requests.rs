@@ -37,8 +37,14 @@ impl Operations {
             OperationRequest::Begin { request, is_dry_run } => match view.open_move(request) {
                 Some(open) => (json!(self.shown_transfer(view, open, now.mono)), None),
                 None => {
-                    let transfer = view.plan_transfer(request, now.wall)?;
-                    (json!(transfer), (!is_dry_run).then(|| view.begin_transfer(&transfer)))
+                    let transfers = view.plan_transfers(request, now.wall)?;
+                    let mut document = json!(transfers[0]);
+                    let mut draft = view.begin_transfer(&transfers[0]);
+                    if transfers.len() > 1 {
+                        document["joint"] = json!(transfers[1..]);
+                        draft.put_joint_transfers(&transfers);
+                    }
+                    (document, Some(draft).filter(|_| !is_dry_run))
                 }
             },
             OperationRequest::Cancel(number) => {
@@ -83,7 +89,10 @@ impl Operations {
 
 impl View {
     fn backups_document(&self, now: Now) -> Value {
+        let verifying: Vec<u64> =
+            self.due_verifications().iter().map(|(_, backup, _)| backup.number).collect();
         json!({
+            "verifying": verifying,
             "backups": self.backups(), "schedules": self.shown_schedules(), "removals": self.open_removals(),
             "unscheduled": self.unscheduled_volumes(), "cluster": self.cluster_schedules(now.wall),
             "recovery": self.recovery_plan(), "revision": self.state().operations().revision(),

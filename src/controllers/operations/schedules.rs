@@ -49,6 +49,10 @@ pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<
     let proved =
         own.clone().find(|backup| backup.verified.is_some() && backup.verification_failure.is_none());
     let mut kept = BTreeSet::from_iter(proved.map(|backup| backup.number));
+    // Nor must those of a volume that has lost its data. Each store keeps its own last full one.
+    if let Some(full) = record.backup_before_drop() {
+        kept.extend(own.clone().find(|backup| backup.number <= full.number).map(|backup| backup.number));
+    }
     for volume in own.clone().flat_map(|backup| &backup.volumes).collect::<BTreeSet<_>>() {
         let with_volume = own.clone().filter(|backup| backup.volumes.contains(volume));
         let times: Vec<Timestamp> = with_volume.clone().map(|backup| backup.time.0).collect();

@@ -52,7 +52,9 @@ impl View {
                 let fetch = Step::Fetch {
                     file: file.clone(),
                     replaces,
-                    refuses_other_volume: *refuses_other_volume,
+                    // The archive may be that of another replica. `Operations::advance_together` checks that.
+                    refuses_other_volume: *refuses_other_volume
+                        && self.records().joint_numbers(transfer.number).is_none(),
                     load,
                 };
                 (!is_in_place(transfer)).then_some((to, images)).into_iter().chain([(to, fetch)]).collect()

@@ -5,8 +5,9 @@ use mesita_api::copies::CopyState;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{
-    BackupFile, BackupStore, DUMP_SUFFIX, DumpCommands, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS, Machine,
-    OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer, TransferRequest, is_file_name, other_volume_problem,
+    Backup, BackupFile, BackupStore, DUMP_SUFFIX, DumpCommands, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS,
+    Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer, TransferRequest, is_file_name,
+    other_volume_problem,
 };
 use mesita_api::volume_record::Schedule;
 use mesita_base::time::{Timestamp, rough_duration};
@@ -53,21 +54,7 @@ impl View {
     ) -> Result<Transfer, MarathonError> {
         match request {
             TransferRequest::Move { volume, to, leaves_host_paths } => {
-                let group = self.free_group(volume, true)?;
-                let problem = self.host_path_problem(&group.services).filter(|_| !leaves_host_paths);
-                if let Some(problem) =
-                    problem.or_else(|| group.volumes.iter().find_map(|one| self.undecided(&one.name)))
-                {
-                    return refused(problem);
-                }
-                if group.volumes.iter().any(|volume| self.is_outdated(volume)) {
-                    return refused(format!(
-                        "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
-                    ));
-                }
-                let (from, to) = (self.readable_machine(&group)?, self.agent_named(to)?);
-                self.check_target(&group, to)?;
-                Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))
+                self.plan_move(volume, to, *leaves_host_paths, now)
             }
             TransferRequest::Backup { volume, store, hooks, copy, pauses } => {
                 let group = match copy {
@@ -95,22 +82,51 @@ impl View {
             }
             TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
                 let group = self.free_group(volume, false)?;
-                let file = match file {
-                    Some(file) if !is_file_name(&file.name) => {
-                        return refused(format!("{:?} is not the name of a file", file.name));
-                    }
-                    Some(file) => file.clone(),
-                    None => self.find_backup(volume, *backup)?.file.clone(),
-                };
+                let file = self.archive_to_restore(volume, *backup, file.as_ref())?;
+                let origin = self.check_origin(&file, std::slice::from_ref(volume), *refuses_other_volume)?;
                 let group = self.narrowed(group, |one| !only && !file.is_dump() || one.name == *volume);
-                self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)
+                let mut transfer =
+                    self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)?;
+                transfer.warnings.splice(..0, origin);
+                transfer.warnings.extend(self.peer_warning(volume));
+                Ok(transfer)
             }
             TransferRequest::Verify { volume, backup, command } => {
                 self.plan_verification(volume, *backup, command.as_ref(), now)
             }
-            TransferRequest::UseCopy { volume, copy, only } => self.plan_choice(volume, copy, *only, now),
+            TransferRequest::UseCopy { volume, copy, only } => {
+                let mut transfer = self.plan_choice(volume, copy, *only, now)?;
+                if transfer.phase.is_open() {
+                    transfer.warnings.extend(self.peer_warning(volume));
+                }
+                Ok(transfer)
+            }
             TransferRequest::RemoveCopy { volume, node } => self.plan_removal(volume, node, now),
         }
+    }
+
+    fn plan_move(
+        &self,
+        volume: &str,
+        to: &str,
+        leaves_host_paths: bool,
+        now: Timestamp,
+    ) -> Result<Transfer, MarathonError> {
+        let group = self.free_group(volume, true)?;
+        let problem = self.host_path_problem(&group.services).filter(|_| !leaves_host_paths);
+        if let Some(problem) =
+            problem.or_else(|| group.volumes.iter().find_map(|one| self.undecided(&one.name)))
+        {
+            return refused(problem);
+        }
+        if group.volumes.iter().any(|volume| self.is_outdated(volume)) {
+            return refused(format!(
+                "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
+            ));
+        }
+        let (from, to) = (self.readable_machine(&group)?, self.agent_named(to)?);
+        self.check_target(&group, to)?;
+        Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))
     }
 
     /// Why the operator must first choose among the copies of a volume.
@@ -131,7 +147,46 @@ impl View {
         }
     }
 
-    fn plan_restore(
+    /// The archive that a request names: a file, a backup with a number, or the last backup of a volume.
+    pub(super) fn archive_to_restore(
+        &self,
+        volume: &str,
+        backup: Option<u64>,
+        file: Option<&BackupFile>,
+    ) -> Result<BackupFile, MarathonError> {
+        match file {
+            Some(file) if !is_file_name(&file.name) => {
+                refused(format!("{:?} is not the name of a file", file.name))
+            }
+            Some(file) => Ok(file.clone()),
+            None => Ok(self.find_backup(volume, backup)?.file.clone()),
+        }
+    }
+
+    /// The record of the backup with this archive.
+    pub(super) fn known_backup(&self, file: &BackupFile) -> Option<&Backup> {
+        self.backups()
+            .into_iter()
+            .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store))
+    }
+
+    /// Refuses an archive that was made of none of these volumes, or returns a warning about that.
+    pub(super) fn check_origin(
+        &self,
+        file: &BackupFile,
+        volumes: &[String],
+        refuses_other_volume: bool,
+    ) -> Result<Option<String>, MarathonError> {
+        let Some(backup) = self.known_backup(file) else { return Ok(None) };
+        let problems: Option<Vec<String>> =
+            volumes.iter().map(|name| other_volume_problem(name, &backup.volumes)).collect();
+        match problems.and_then(|all| all.into_iter().next()) {
+            Some(problem) if refuses_other_volume => refused(format!("{problem}; {OTHER_VOLUME_REMEDY}")),
+            problem => Ok(problem),
+        }
+    }
+
+    pub(super) fn plan_restore(
         &self,
         group: VolumeGroup,
         file: BackupFile,
@@ -140,17 +195,7 @@ impl View {
         now: Timestamp,
     ) -> Result<Transfer, MarathonError> {
         let (to, mut warnings) = (self.replacement_target(&group, to)?, Vec::new());
-        let name = group.volumes.first().map_or("", |volume| &volume.name);
-        let known = self
-            .backups()
-            .into_iter()
-            .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store));
-        if let Some(backup) = known {
-            let problem = other_volume_problem(name, &backup.volumes);
-            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
-                return refused(format!("{problem}; {OTHER_VOLUME_REMEDY}"));
-            }
-            warnings.extend(problem);
+        if let Some(backup) = self.known_backup(&file) {
             let is_lost = group.machine.as_ref().is_some_and(|from| !self.is_reachable(&from.agent_id));
             let (number, age) = (backup.number, rough_duration(now.since(backup.time.0)));
             warnings.extend(

@@ -17,8 +17,13 @@ use crate::View;
 
 impl View {
     /// The update after the last step of a phase.
-    pub(super) fn next_phase(&self, mut transfer: Transfer, rng: &mut Rng, now: Timestamp) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(self.state());
+    pub(super) fn next_phase(
+        &self,
+        mut transfer: Transfer,
+        draft: &mut RecordsDraft,
+        rng: &mut Rng,
+        now: Timestamp,
+    ) {
         transfer.is_source_lost |= transfer.replaces_data() && !self.is_reachable(&transfer.from.agent_id);
         match (&transfer.purpose, transfer.phase) {
             (Purpose::Backup { hooks, pauses, dump, .. }, Phase::Copying) => {
@@ -33,28 +38,24 @@ impl View {
                 (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
             }
             (Purpose::Backup { .. } | Purpose::Verify { .. }, _) => {
-                return self.end_transfer(transfer, Phase::Done, None, now);
+                return self.end_one(transfer, Phase::Done, None, draft, now);
             }
             (Purpose::RemoveCopy, _) => {
-                draft = self.end_transfer(transfer.clone(), Phase::Done, None, now);
-                transfer.volumes.iter().for_each(|volume| self.forget_copy(volume, &transfer.to, &mut draft));
-                return draft;
+                self.end_one(transfer.clone(), Phase::Done, None, draft, now);
+                transfer.volumes.iter().for_each(|volume| self.forget_copy(volume, &transfer.to, draft));
+                return;
             }
             (_, Phase::Copying) => {
-                self.give_stamps(&mut transfer, &mut draft, rng);
+                self.give_stamps(&mut transfer, draft, rng);
                 (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
             }
             _ => {
-                transfer
-                    .volumes
-                    .iter()
-                    .for_each(|volume| self.switch_copy(&transfer, volume, &mut draft, now));
-                self.relocate(&transfer, &mut draft, rng);
+                transfer.volumes.iter().for_each(|volume| self.switch_copy(&transfer, volume, draft, now));
+                self.relocate(&transfer, draft, rng);
                 (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
             }
         }
         draft.put_transfer(&transfer);
-        draft
     }
 
     /// Chooses the stamps of the copies that a transfer mounts. All its attempts use the same ones.
@@ -237,17 +238,41 @@ impl View {
         draft
     }
 
-    /// The update that ends a transfer, and has the nodes remove what it leaves.
+    /// The update that ends a transfer and those that are joint with it.
     pub(super) fn end_transfer(
+        &self,
+        transfer: &Transfer,
+        phase: Phase,
+        problem: Option<&str>,
+        now: Timestamp,
+    ) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
+        for one in self.joint_transfers(transfer) {
+            let problem = match problem {
+                Some(problem) if one.number != transfer.number => {
+                    Some(format!("{transfer} has failed: {problem}"))
+                }
+                problem => problem.map(str::to_owned),
+            };
+            self.end_one(one.clone(), phase, problem, &mut draft, now);
+        }
+        if let Some(numbers) = self.records().joint_numbers(transfer.number) {
+            draft.remove_joint_record(numbers);
+        }
+        draft
+    }
+
+    /// Ends a transfer, and has the nodes remove what it leaves.
+    fn end_one(
         &self,
         mut transfer: Transfer,
         phase: Phase,
         problem: Option<String>,
+        draft: &mut RecordsDraft,
         now: Timestamp,
-    ) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(self.state());
-        self.fence(&transfer, &mut draft);
-        self.note_leftover_copies(&transfer, &mut draft, now);
+    ) {
+        self.fence(&transfer, draft);
+        self.note_leftover_copies(&transfer, draft, now);
         transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
         let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
         (transfer.problem, transfer.ended) = (problem, Some(Time(now)));
@@ -256,7 +281,7 @@ impl View {
             Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
             Purpose::Verify { backup, .. } => {
                 let cancelled = (phase == Phase::Cancelled).then(|| "it was cancelled".to_owned());
-                self.note_verification(*backup, transfer.problem.clone().or(cancelled), &mut draft, now);
+                self.note_verification(*backup, transfer.problem.clone().or(cancelled), draft, now);
                 None
             }
             Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
@@ -265,9 +290,8 @@ impl View {
             draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), None, now);
         }
         unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
-        self.note_backup(&transfer, &mut draft, now);
+        self.note_backup(&transfer, draft, now);
         draft.put_transfer(&transfer);
-        draft
     }
 
     /// The update that cancels a transfer.
@@ -279,6 +303,6 @@ impl View {
         if !transfer.phase.is_open() || transfer.phase == Phase::Starting {
             return Err(MarathonError::Exists(format!("it is too late to cancel {transfer}")));
         }
-        Ok(self.end_transfer(transfer.clone(), Phase::Cancelled, None, now))
+        Ok(self.end_transfer(transfer, Phase::Cancelled, None, now))
     }
 }

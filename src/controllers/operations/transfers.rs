@@ -12,7 +12,9 @@
 
 use std::time::Duration;
 
-use mesita_api::transfers::{OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume};
+use mesita_api::transfers::{
+    OTHER_VOLUME_REMEDY, OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume,
+};
 use mesita_api::volume_orders::{OrderState, TransferError};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
@@ -65,6 +67,8 @@ pub(super) struct TransferWork {
     /// Whether the old machine still had instances at this check.
     has_leftovers: bool,
     awaits_user_since: Option<Mono>,
+    /// Whether the last check has found nothing left to do in this phase.
+    is_complete: bool,
 }
 
 impl TransferWork {
@@ -96,6 +100,7 @@ impl TransferWork {
             awaits_surveys: needs_surveys.then_some(agenda.round),
             has_leftovers: false,
             awaits_user_since: None,
+            is_complete: false,
         }
     }
 
@@ -139,6 +144,7 @@ impl TransferWork {
         }
     }
 
+    /// Gives the next order, or notes that the phase is complete. Returns the update that ends the transfer or its attempt early.
     pub(super) fn advance_transfer(
         &mut self,
         turn: &mut Turn<'_>,
@@ -148,8 +154,13 @@ impl TransferWork {
     ) -> Option<RecordsDraft> {
         let (view, now) = (turn.view, turn.now);
         agenda.wake_at(now.mono.after(CHECK_INTERVAL));
+        self.is_complete = false;
         if transfer.phase == Phase::Starting {
-            return view.follow_start(transfer, self, now);
+            let problem = view.start_problem(transfer);
+            self.is_complete = problem.is_none();
+            let is_late = now.mono.since(self.advanced_at) >= START_TIMEOUT && !self.has_leftovers;
+            let problem = problem.filter(|_| is_late)?;
+            return Some(view.end_transfer(transfer, Phase::Failed, Some(&problem), now.wall));
         }
         if let Some(draft) = view.give_up(transfer, self, now) {
             return Some(draft);
@@ -163,23 +174,13 @@ impl TransferWork {
         if let Some((limit, problem)) = view.wait_for_services(transfer, self.done >= orders.len()) {
             self.advanced_at = now.mono;
             let is_late = now.mono.since(*self.awaits_user_since.get_or_insert(now.mono)) >= limit;
-            return is_late
-                .then(|| view.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall));
+            return is_late.then(|| view.end_transfer(transfer, Phase::Failed, Some(&problem), now.wall));
         }
         if self.done >= orders.len() {
-            let mut transfer = Transfer {
-                bytes: self.bytes.filter(|bytes| *bytes > 0).or(transfer.bytes),
-                ..transfer.clone()
-            };
-            if self.is_of_other_volume
-                && !transfer.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING))
-            {
-                transfer.warnings.push(format!(
-                    "{OTHER_VOLUME_WARNING} another volume than {}",
-                    transfer.names().join(", ")
-                ));
-            }
-            return Some(view.next_phase(transfer, &mut turn.rng, now.wall));
+            // The wait for a joint transfer is no stall.
+            self.advanced_at = now.mono;
+            self.is_complete = true;
+            return None;
         }
         self.retry_at.take_if(|at| *at <= now.mono);
         match self.retry_at {
@@ -200,6 +201,44 @@ pub(super) fn is_in_place(transfer: &Transfer) -> bool {
 }
 
 impl Operations {
+    /// The update that takes a transfer and those that are joint with it out of their phase, once all have completed it. The
+    /// last one decides, because this check has then looked at them all.
+    pub(super) fn advance_together(&self, turn: &mut Turn<'_>, transfer: &Transfer) -> Option<RecordsDraft> {
+        let view = turn.view;
+        let now = turn.now.wall;
+        let all = view.joint_transfers(transfer);
+        let complete_work = |one: &&Transfer| self.transfers.get(&one.number).filter(|work| work.is_complete);
+        let works: Vec<&TransferWork> = all.iter().map(complete_work).collect::<Option<_>>()?;
+        if all.last()?.number != transfer.number {
+            return None;
+        }
+        if transfer.phase == Phase::Starting {
+            return Some(view.end_transfer(transfer, Phase::Done, None, now));
+        }
+        let mut origin = None;
+        if works.iter().all(|work| work.is_of_other_volume) {
+            let names: Vec<String> = all.iter().flat_map(|one| one.names()).collect();
+            origin = Some(format!("{OTHER_VOLUME_WARNING} another volume than {}", names.join(", ")));
+        }
+        if let (Some(origin), Purpose::Restore { refuses_other_volume: true, .. }) =
+            (&origin, &transfer.purpose)
+        {
+            let problem = format!("{origin}; {OTHER_VOLUME_REMEDY}");
+            return Some(view.end_transfer(transfer, Phase::Failed, Some(&problem), now));
+        }
+        let mut draft = RecordsDraft::new(view.state());
+        for (one, work) in all.into_iter().zip(works) {
+            let mut next = one.clone();
+            next.bytes = work.bytes.filter(|bytes| *bytes > 0).or(one.bytes);
+            let origin = origin.take();
+            if !one.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING)) {
+                next.warnings.extend(origin);
+            }
+            view.next_phase(next, &mut draft, &mut turn.rng, now);
+        }
+        Some(draft)
+    }
+
     /// A transfer with what happens now.
     pub(super) fn shown_transfer(&self, view: &View, transfer: &Transfer, now: Mono) -> Transfer {
         let work = self.transfers.get(&transfer.number).filter(|work| work.phase == transfer.phase);
@@ -214,8 +253,11 @@ impl Operations {
             };
         let is_late =
             transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
-        let late =
-            view.unstarted_service(transfer).filter(|_| is_late).and_then(|id| view.reasons(id, now).pop());
+        let late = match view.unstarted_service(transfer) {
+            _ if !is_late => None,
+            Some(id) => view.reasons(id, now).pop(),
+            None => view.missing_primary(transfer),
+        };
         let problem = view.loss(transfer).or_else(|| work.failure_reason()).or(late);
         let problem =
             problem.or_else(|| view.transfer_wait(transfer).filter(|_| transfer.phase == Phase::Copying));
@@ -348,8 +390,7 @@ impl View {
 
     /// Ends the transfer or its attempt, if it cannot go on.
     fn give_up(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
-        let fail =
-            |problem: String| self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall);
+        let fail = |problem: String| self.end_transfer(transfer, Phase::Failed, Some(&problem), now.wall);
         if let Some(problem) = self.lasting_problem(transfer, work) {
             return Some(fail(problem));
         }
@@ -358,11 +399,16 @@ impl View {
         let is_interrupted = lost.is_some() || stalled >= patience;
         let problem =
             lost.or_else(|| work.failure_reason()).unwrap_or_else(|| "the copy makes no progress".to_owned());
+        let is_joint = self.records().joint_numbers(transfer.number).is_some();
         match transfer.phase {
             // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
             Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
                 let is_late = stalled >= STOPPED_STALL_TIMEOUT || self.nodes().has_left(&transfer.to);
                 is_late.then(|| fail(format!("the services keep their data, because {problem}")))
+            }
+            // Another attempt would leave the phase of the other transfers.
+            Phase::Finishing if is_joint && is_interrupted => {
+                Some(fail(format!("the services keep their data, because {problem}")))
             }
             Phase::Finishing if transfer.holds_services() && is_interrupted => {
                 Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
@@ -378,16 +424,17 @@ impl View {
         }
     }
 
-    /// Ends the transfer when its services are healthy.
-    fn follow_start(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
-        let Some(id) = self.unstarted_service(transfer) else {
-            return Some(self.end_transfer(transfer.clone(), Phase::Done, None, now.wall));
-        };
-        (now.mono.since(work.advanced_at) >= START_TIMEOUT && !work.has_leftovers).then(|| {
-            let (to, minutes) = (&transfer.to.name, START_TIMEOUT.as_secs() / 60);
-            let problem = format!("the data is on {to} now, but {id} is not healthy after {minutes} minutes; `mesita explain {id}` says why");
-            self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall)
-        })
+    /// Why a transfer fails if its services go on as they are now. `None` when they are healthy.
+    fn start_problem(&self, transfer: &Transfer) -> Option<String> {
+        let to = &transfer.to.name;
+        let minutes = START_TIMEOUT.as_secs() / 60;
+        if let Some(id) = self.unstarted_service(transfer) {
+            return Some(format!(
+                "the data is on {to} now, but {id} is not healthy after {minutes} minutes; `mesita explain {id}` says why"
+            ));
+        }
+        let problem = self.missing_primary(transfer)?;
+        Some(format!("all replicas have the data now, but after {minutes} minutes, {problem}"))
     }
 
     fn unstarted_service<'a>(&'a self, transfer: &'a Transfer) -> Option<&'a String> {

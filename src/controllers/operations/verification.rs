@@ -1,8 +1,9 @@
 //! Proves that a service works on a backup. The node of the volume does all of that in one step, and no service stops.
 
+use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
-use mesita_api::transfers::{BackupFile, Purpose, Transfer, other_volume_problem};
+use mesita_api::transfers::{Backup, BackupFile, Purpose, Transfer, other_volume_problem};
 use mesita_base::time::Timestamp;
 
 use super::backups::owner;
@@ -63,12 +64,28 @@ impl View {
         }
     }
 
-    /// Begins to verify the last backup of a schedule that asks for that.
+    /// The backups whose declared verifications are still to come or go on, each with its volume and its policy. They are the last
+    /// one of a schedule, and the last one that a user has made in its store.
+    pub(super) fn due_verifications(&self) -> Vec<(&str, &Backup, &BackupPolicy)> {
+        let mut due = Vec::new();
+        for (name, record, schedule) in self.schedules() {
+            let Some(policy) = schedule.policy().filter(|policy| policy.verifies()) else { continue };
+            let scheduled = record.backups.iter().rfind(|backup| schedule.has_made(backup));
+            let mut in_store =
+                record.backups.iter().filter(|one| one.file.store.is_same(&schedule.schedule.store));
+            let by_hand = in_store.next_back().filter(|last| !last.is_scheduled && !last.is_of_old_copy);
+            for backup in by_hand.into_iter().chain(scheduled) {
+                if backup.verified.is_none() && backup.verification_failure.is_none() {
+                    due.push((name.as_str(), backup, policy));
+                }
+            }
+        }
+        due
+    }
+
+    /// Begins the first of these that can begin.
     pub(super) fn advance_verifications(&self, now: Timestamp) -> Option<RecordsDraft> {
-        self.schedules().find_map(|(name, record, schedule)| {
-            let policy = schedule.policy().filter(|policy| policy.verifies())?;
-            let last = record.backups.iter().rfind(|backup| schedule.has_made(backup));
-            let last = last.filter(|last| last.verified.is_none() && last.verification_failure.is_none())?;
+        self.due_verifications().into_iter().find_map(|(name, last, policy)| {
             match self.plan_verification(name, Some(last.number), policy.verify_command.as_ref(), now) {
                 Ok(transfer) => Some(self.begin_transfer(&transfer)),
                 // The end of the other transfer leads here again.

@@ -9,6 +9,7 @@
 //! 4. `monitoring` delays the success of a release until its services have stayed healthy. If such a release fails, `rollback`
 //!    plans the next one from the definitions that `history` has put into the record of the last success. `probation` is
 //!    the short form of that for `mesita up`.
+//! 5. For replicas, `scale_in` ends the surplus ones in turn, and `primaries` waits until exactly one has the role.
 //!
 //! A new leader finds the open releases in the registry, and goes on with them.
 
@@ -16,22 +17,26 @@ mod containers;
 mod grace;
 mod history;
 mod inputs;
+mod left_volumes;
 mod locks;
 mod monitoring;
 mod ordering;
 mod planning;
 mod ports;
+mod primaries;
 mod probation;
 mod progress;
 mod pruning;
 mod renames;
 mod rollback;
 mod routes;
+mod scale_in;
 mod start_stop;
 mod status;
 mod verdict;
 
 pub use containers::container_name;
-pub use inputs::{RestoredService, kept_images, restored_services};
+pub use inputs::{InputsVerdict, RestoredService, kept_images, restored_services};
+pub use ordering::contested_port;
 pub use planning::PlannedRelease;
 pub use progress::{OpenRelease, Releases};

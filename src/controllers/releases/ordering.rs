@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::marathon::MarathonError;
-use mesita_definitions::{Action, AppSpec, ids, needed_apps, project_group, shared_address, shared_data};
+use mesita_definitions::{
+    Action, AppSpec, contested_data_or_address, ids, needed_apps, project_group, shared_data,
+};
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
@@ -39,13 +41,9 @@ enum WaitCause {
     Data(String),
 }
 
-/// The data or the address that an instance of `new` must not use beside one of `old`.
-pub(super) fn contested_data<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
-    shared_data(old, new).filter(|_| !new.overlaps_on_data()).or_else(|| shared_address(old, new))
-}
-
-/// A port that the instances of both definitions bind.
-fn contested_port(old: &AppSpec, new: &AppSpec) -> Option<u32> {
+/// A port that the instances of both definitions bind. The proxy, and no instance, binds the ports of replicas.
+#[must_use]
+pub fn contested_port(old: &AppSpec, new: &AppSpec) -> Option<u32> {
     let port = new.fixed_ports().find(|port| old.fixed_ports().any(|used| used.collides(port)))?;
     Some(port.number)
 }
@@ -104,7 +102,7 @@ impl ReleaseDraft<'_> {
         let group = project_group(self.project);
         let has_data = |status: InstanceView<'_>| {
             let old = status.app.filter(|_| !status.is_over);
-            old.is_some_and(|old| services.iter().any(|new| contested_data(old, new).is_some()))
+            old.is_some_and(|old| services.iter().any(|new| contested_data_or_address(old, new).is_some()))
         };
         let removed = self.view.apps_in(&group).filter(|id| {
             ids::parent(id) == Some(&group)
@@ -151,8 +149,8 @@ impl ReleaseDraft<'_> {
                 // Services may share data on purpose, before the release or after it.
                 let moves =
                     |old: &&&AppSpec| running[app.id()].iter().all(|own| shared_data(old, own).is_none());
-                let data = old.iter().filter(moves).find_map(|old| contested_data(old, app));
-                if let Some(data) = data.filter(|_| contested_data(other, app).is_none()) {
+                let data = old.iter().filter(moves).find_map(|old| contested_data_or_address(old, app));
+                if let Some(data) = data.filter(|_| contested_data_or_address(other, app).is_none()) {
                     waits.push(wait(other.id(), WaitCause::Data(data.to_owned())));
                 }
             }

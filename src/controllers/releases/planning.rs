@@ -3,26 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesita_api::backup_policy::BACKUPS;
 use mesita_api::deploy_policy::DEPLOY_POLICY;
-use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
     Apply, Goal, ProjectChange, Receipt, Recreate, Removal, ServiceAction, ServiceDefinition,
 };
-use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 use mesita_definitions::{
-    Action, AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
-    ReleaseRecord, State, check_change, ids, new_version, project_group,
+    Action, AppSpec, AppVersion, Apps, CLUSTER_ONLY_LABELS, GroupChanges, Instance, NewRelease, Operation,
+    Plan, ReleaseOrder, ReleaseRecord, State, check_change, ids, new_version, project_group,
 };
 use serde_json::json;
 
 use super::containers::{is_one_off, name_of, scale_of, service_id};
-use super::locks::has_only_stale_locks;
 use crate::{View, plan};
 
 /// Number of releases of one project that may be without a verdict. More are refused.
@@ -110,14 +106,11 @@ impl View {
             ProjectChange::Delete(removal) => draft.remove_selected(removal, Operation::Delete),
             ProjectChange::Rollback(rollback) => draft.roll_back(rollback)?,
         }
-        draft.claim_routes()?;
+        draft.assign_routes()?;
         draft.check_ports()?;
+        draft.warn_of_left_volumes();
         let acts_as_compose = matches!(change, ProjectChange::Apply(apply) if apply.stops_first);
-        let mut planned = draft.finish(deployment_id, acts_as_compose)?;
-        if matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn) {
-            planned.plan.force = has_only_stale_locks(state, project, &planned.plan, now);
-        }
-        Ok(planned)
+        draft.finish(deployment_id, acts_as_compose)
     }
 }
 
@@ -437,7 +430,10 @@ impl ReleaseDraft<'_> {
         self.order.changes = self.changes();
         let (number, definitions) =
             (self.state.projects().next_number(self.project), self.restorable_definitions());
-        let postponed = if acts_as_compose { BTreeSet::new() } else { self.postpone_removals(number) };
+        let mut postponed = self.postpone_surplus_replicas(number);
+        if !acts_as_compose {
+            postponed.extend(self.postpone_removals(number));
+        }
         let removed: Vec<String> = self.order.removed.difference(&postponed).cloned().collect();
         let steps = self.steps(&removed, acts_as_compose)?;
         let release = ReleaseRecord {
@@ -485,6 +481,10 @@ fn in_stored_containers(new: &App, stored: &AppSpec) -> App {
     if let Some(needed) = new.labels.get(DEPENDS_ON) {
         app.labels.insert(DEPENDS_ON.to_owned(), needed.clone());
     }
+    // The number of replicas with an identity is in their policy.
+    if let (Some(_), Some(policy)) = (&stored.replica, new.labels.get(DEPLOY_POLICY)) {
+        app.labels.insert(DEPLOY_POLICY.to_owned(), policy.clone());
+    }
     app
 }
 
@@ -529,10 +529,7 @@ fn has_same_containers(stored: &App, app: &App) -> bool {
     let essence = |one: &App| {
         let generated_ports = stored.generated_ports.clone();
         let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
-        let ignored = [DEPLOY_POLICY, BACKUPS, FAILURE_ACTION, MONITOR, SCHEDULE, KEPT_CONTAINER, DEPENDS_ON];
-        essence.labels.retain(|name, _| !ignored.contains(&name.as_str()));
-        essence.labels.remove(ROUTES_TAKEN_AT);
-        essence.labels.remove(REMOVED_BY_RELEASE);
+        essence.labels.retain(|name, _| !CLUSTER_ONLY_LABELS.contains(&name.as_str()));
         essence
     };
     essence(stored) == essence(app)

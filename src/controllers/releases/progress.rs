@@ -11,10 +11,14 @@ use mesita_definitions::{AppSpec, EndRelease, Plan, ProjectRecord, ReleaseOrder,
 use serde_json::json;
 
 use super::containers::{is_create_only, is_one_off, scale_of};
+use super::grace::GraceTime;
+use super::inputs::InputsVerdict;
 use super::monitoring::MonitorClock;
+use super::primaries::ElectionClock;
 use super::probation::Probation;
 use super::pruning::Pruning;
-use super::rollback::roll_back_failure;
+use super::rollback::{RollbackCheck, RollbackStep, roll_back_failure};
+use super::scale_in::RemovalClock;
 use crate::command::Proposal;
 use crate::{Turn, View, plan};
 
@@ -41,14 +45,22 @@ pub struct Releases {
     pub(super) pruning: Pruning,
     /// The clocks of the open releases that are monitored.
     pub(super) clocks: BTreeMap<(String, u64), MonitorClock>,
+    /// The time for which each open release has waited for old instances.
+    pub(super) grace_times: BTreeMap<(String, u64), GraceTime>,
     probations: BTreeMap<(String, u64), Probation>,
     /// Since when the services that a release has yet to remove run beside healthy successors.
     pub(super) overlaps: BTreeMap<(String, u64), Mono>,
+    /// The open releases that end surplus replicas.
+    pub(super) removals: BTreeMap<(String, u64), RemovalClock>,
+    /// The open releases that wait for primaries.
+    pub(super) elections: BTreeMap<(String, u64), ElectionClock>,
     /// Since when services of a release wait for each other's ports.
     pub(super) port_swaps: BTreeMap<(String, u64), Mono>,
     /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
     /// gets this number first, the framework decides again.
     rollbacks: BTreeMap<(String, u64), u64>,
+    /// The failed releases for whose rollback the framework has asked the agents. A new leader asks again.
+    rollback_checks: BTreeMap<(String, u64), RollbackCheck>,
     needs_check: bool,
     next_check: Option<Mono>,
 }
@@ -120,8 +132,12 @@ impl Releases {
                     self.open.remove(&key);
                     self.clocks.remove(&key);
                     self.overlaps.remove(&key);
+                    self.removals.remove(&key);
+                    self.elections.remove(&key);
                     self.port_swaps.remove(&key);
                     self.rollbacks.remove(&key);
+                    self.rollback_checks.remove(&key);
+                    self.grace_times.remove(&key);
                 } else if release.number > known {
                     let (project, order) = (record.name.clone(), ReleaseOrder::of(release));
                     let open = Arc::new(OpenRelease {
@@ -156,6 +172,16 @@ impl Releases {
     /// Proposes the verdict on a release if it is reached.
     pub fn advance(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) {
         let (view, now) = (turn.view, turn.now);
+        if let Some(check) = self.rollback_checks.get(&release.key()) {
+            // A rollback must not undo a release that has come during the check.
+            let verdict = match view.verdict(release, &BTreeMap::new(), now) {
+                Some(Verdict::Superseded) => Verdict::Superseded,
+                _ => Verdict::Failed(check.failure.clone()),
+            };
+            return self.end_release(turn, release, verdict);
+        }
+        let grace_time = self.grace_times.entry(release.key()).or_insert_with(|| GraceTime::new(now.mono));
+        grace_time.update(&view.stopping_tasks_of_release(release), now.mono);
         let verdict = match &release.order.probation_ms {
             Some(periods_ms) => {
                 let new = || Probation::new(view, release, now.mono);
@@ -170,6 +196,8 @@ impl Releases {
             self.free_swapped_ports(turn, release);
         }
         let verdict = self.monitored(view, release, verdict, now);
+        let verdict = self.after_scale_in(turn, release, verdict);
+        let verdict = self.with_primaries(view, release, verdict, now.mono);
         let verdict = match self.after_removals(turn, release, verdict) {
             Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
                 self.pruning.prune_for(turn, release)
@@ -208,12 +236,22 @@ impl Releases {
         if let Verdict::Failed(failure) = &mut verdict
             && failure.cause != FailureCause::NotRemoved
         {
-            match roll_back_failure(turn, release, failure) {
-                Ok(Some(rollback)) => {
+            let checked = match self.rollback_checks.get(&release.key()) {
+                Some(RollbackCheck { verdict: None, .. }) => return,
+                Some(check) => check.verdict.as_ref(),
+                None => None,
+            };
+            match roll_back_failure(turn, release, failure, checked) {
+                Ok(RollbackStep::Checking) => {
+                    let check = RollbackCheck { failure: failure.clone(), verdict: None };
+                    self.rollback_checks.insert(release.key(), check);
+                    return;
+                }
+                Ok(RollbackStep::Proposed(rollback)) => {
                     self.rollbacks.insert((group, *number), rollback);
                     return;
                 }
-                Ok(None) => {}
+                Ok(RollbackStep::Unwanted) => {}
                 Err(problem) => failure.message.push_str(&format!("; it is not rolled back: {problem}")),
             }
         }
@@ -222,6 +260,14 @@ impl Releases {
         let end =
             EndRelease { project: project.clone(), number: *number, verdict: json!(verdict).to_string() };
         turn.propose(Proposal::EndRelease(end));
+    }
+
+    /// Notes what the agents say about the rollback of a failed release. The next check acts on it.
+    pub fn on_rollback_checked(&mut self, project: &str, release: u64, verdict: InputsVerdict) {
+        if let Some(check) = self.rollback_checks.get_mut(&(project_group(project), release)) {
+            check.verdict = Some(verdict);
+            self.note_change();
+        }
     }
 
     /// The client of a one-off task still runs. A task that was deployed through `/v2` has a lease only from its first renewal,
@@ -256,13 +302,18 @@ impl Releases {
         }
         for id in removed {
             self.one_offs.remove(&id);
-            let removed = vec![id];
-            let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
-            let (deployment_id, version) = (turn.rng.uuid().to_string(), now.wall);
-            let plan = Plan { deployment_id, version, removed, steps, force: true, ..Plan::default() };
-            turn.propose(Proposal::Put(Box::new(plan)));
+            propose_removal(turn, vec![id]);
         }
     }
+}
+
+/// Removes apps outside of the plan of a release.
+pub(super) fn propose_removal(turn: &mut Turn<'_>, removed: Vec<String>) {
+    let view = turn.view;
+    let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
+    let deployment_id = turn.rng.uuid().to_string();
+    let plan = Plan { deployment_id, version: turn.now.wall, removed, steps, force: true, ..Plan::default() };
+    turn.propose(Proposal::Put(Box::new(plan)));
 }
 
 impl View {

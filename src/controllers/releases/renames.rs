@@ -6,23 +6,21 @@
 //!
 //! After a failure the old service is an ordinary orphan that goes on serving, and a rollback only takes the label away.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::projects::{Goal, Verdict};
 use mesita_api::task_labels::CONTAINER_NAME;
 use mesita_definitions::routes::REMOVED_BY_RELEASE;
-use mesita_definitions::{AppSpec, Plan};
+use mesita_definitions::{AppSpec, contested_data_or_address};
 
 use super::containers::{name_of, service_id};
-use super::ordering::contested_data;
 use super::planning::ReleaseDraft;
 use super::ports::common_ports;
-use super::progress::{OpenRelease, Releases};
+use super::progress::{OpenRelease, Releases, propose_removal};
 use super::routes::routes_of;
-use crate::command::Proposal;
-use crate::{Turn, View, plan};
+use crate::{Turn, View};
 
 /// Time for which the old service runs beside a healthy successor. Meanwhile every ingress learns of the successor, and the old
 /// service answers its last requests.
@@ -37,7 +35,7 @@ fn contested(old: &AppSpec, new: &AppSpec) -> Option<String> {
     if let Some(name) = name.filter(|name| old.definition.labels.get(CONTAINER_NAME) == Some(name)) {
         return Some(format!("the container name {name}"));
     }
-    contested_data(old, new).map(str::to_owned)
+    contested_data_or_address(old, new).map(str::to_owned)
 }
 
 impl ReleaseDraft<'_> {
@@ -138,11 +136,7 @@ impl Releases {
         let since = *self.overlaps.entry(release.key()).or_insert(now.mono);
         if now.mono.since(since) >= OVERLAP {
             self.overlaps.remove(&release.key());
-            let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
-            let deployment_id = turn.rng.uuid().to_string();
-            let plan =
-                Plan { deployment_id, version: now.wall, removed, steps, force: true, ..Plan::default() };
-            turn.propose(Proposal::Put(Box::new(plan)));
+            propose_removal(turn, removed);
         }
         None
     }

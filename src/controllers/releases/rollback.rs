@@ -16,15 +16,35 @@ use serde_json::json;
 
 use super::containers::{name_of, scale_of};
 use super::history::{differences, recorded_services};
-use super::inputs::restored_image;
+use super::inputs::{InputsVerdict, restored_image, restored_services};
 use super::planning::{PlannedRelease, ReleaseDraft};
 use super::progress::OpenRelease;
 use crate::Health;
 use crate::Turn;
-use crate::command::Proposal;
+use crate::command::{Command, Proposal, RollbackInputs};
 
 /// The author of a rollback that the cluster has decided.
 const CLUSTER_AUTHOR: &str = "mesita";
+
+/// A failed release whose rollback waits for the agents to confirm its images and files.
+#[derive(Debug)]
+pub(super) struct RollbackCheck {
+    /// Why the release has failed. That stands, even if its services recover during the check.
+    pub(super) failure: ReleaseFailure,
+    /// `None` until the agents have answered.
+    pub(super) verdict: Option<InputsVerdict>,
+}
+
+/// What happens next to a failed release.
+#[derive(Debug)]
+pub(super) enum RollbackStep {
+    /// The release does not ask for a rollback.
+    Unwanted,
+    /// The agents have been asked for the images and files of the rollback.
+    Checking,
+    /// The rollback is proposed with this number.
+    Proposed(u64),
+}
 
 impl<'a> ReleaseDraft<'a> {
     /// Gives each service the definition that it had after a release, and removes the services that came later.
@@ -139,7 +159,8 @@ impl<'a> ReleaseDraft<'a> {
 }
 
 /// Proposes the rollback of a failed release, if that asks for one. One command records the verdict and the rollback, so that
-/// no change of leader comes between them. Returns the number of the rollback.
+/// no change of leader comes between them. If the rollback needs images or files, the first call only asks the agents for them,
+/// and a later one gets their answer as `checked`.
 ///
 /// # Errors
 /// Why the release stays, although it asks for a rollback.
@@ -147,17 +168,20 @@ pub(super) fn roll_back_failure(
     turn: &mut Turn<'_>,
     release: &OpenRelease,
     failure: &ReleaseFailure,
-) -> Result<Option<u64>, String> {
+    checked: Option<&InputsVerdict>,
+) -> Result<RollbackStep, String> {
     let (view, now) = (turn.view, turn.now);
     let Some(monitoring) = release.order.monitoring.as_ref().filter(|one| one.rolls_back) else {
-        return Ok(None);
+        return Ok(RollbackStep::Unwanted);
     };
     let group = project_group(&release.project);
     let objects = |app: &AppSpec| {
-        name_of(app) == failure.service && wants_rollback(&app.definition.labels) == Some(false)
+        let is_its_replica = app.replica.as_ref().is_some_and(|replica| replica.service == failure.service);
+        (name_of(app) == failure.service || is_its_replica)
+            && wants_rollback(&app.definition.labels) == Some(false)
     };
     if !monitoring.ignores_labels && view.apps_in(&group).filter_map(|id| view.app(id)).any(objects) {
-        return Ok(None);
+        return Ok(RollbackStep::Unwanted);
     }
     let target =
         view.state().projects().last_success(&release.project).ok_or("no release has succeeded so far")?;
@@ -171,10 +195,27 @@ pub(super) fn roll_back_failure(
     let id = turn.rng.uuid().to_string();
     let planned = view.plan_release(view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
     let PlannedRelease { mut plan, receipt } = planned.map_err(|error| error.to_string())?;
+    let mut failure = failure.clone();
+    match checked {
+        None => {
+            let services = restored_services(view.state(), &release.project, &receipt);
+            if !services.is_empty() {
+                let inputs =
+                    RollbackInputs { project: release.project.clone(), release: release.number, services };
+                turn.commands.push(Command::CheckRollback(inputs));
+                return Ok(RollbackStep::Checking);
+            }
+        }
+        Some(InputsVerdict::Complete) => {}
+        Some(InputsVerdict::Unchecked(warning)) => failure.message.push_str(&format!("; {warning}")),
+        Some(InputsVerdict::Unanswered(problem) | InputsVerdict::Missing(problem)) => {
+            return Err(format!("release {} cannot run: {problem}", target.number));
+        }
+    }
     if let Some(new) = &mut plan.release {
-        let verdict = json!(Verdict::Failed(failure.clone())).to_string();
+        let verdict = json!(Verdict::Failed(failure)).to_string();
         new.ends = Some(EndRelease { project: release.project.clone(), number: release.number, verdict });
     }
     turn.propose(Proposal::Put(Box::new(plan)));
-    Ok(Some(receipt.release))
+    Ok(RollbackStep::Proposed(receipt.release))
 }

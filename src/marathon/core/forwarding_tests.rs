@@ -26,6 +26,9 @@ fn service(name: &str, labels: &[(&str, &str)]) -> Value {
     for (name, value) in labels {
         service["labels"][name] = json!(value);
     }
+    if labels.contains(&ROUTE) {
+        service["labels"]["HAPROXY_0_BACKEND_PORT"] = json!("80");
+    }
     service
 }
 

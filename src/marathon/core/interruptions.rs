@@ -3,9 +3,10 @@
 use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::forwarding::ProxyAbility;
 use mesita_api::task_labels::SERVICE;
-use mesita_definitions::{AppSpec, Plan, shared_address, shared_data};
+use mesita_controllers::contested_port;
+use mesita_definitions::{AppSpec, Plan, contested_data, shared_address};
 
-use super::forwarding::{DirectAddress, asks_for_overlap, has_forwardable_ports, has_route, starts_first};
+use super::forwarding::{DirectAddress, has_forwardable_ports};
 use super::state::Services;
 
 /// The remedy for a service that leaves its names or its ports to the engine.
@@ -27,7 +28,7 @@ impl Services {
         let old = running.app.as_deref()?;
         // A laptop and `mesita compose` stop first as Docker Compose does. Replicas with an identity take turns.
         let acts_as_compose = new.kept.as_ref().is_some_and(|kept| kept.stops_first);
-        let is_expected = acts_as_compose || !self.nodes.have_names() && !starts_first(new);
+        let is_expected = acts_as_compose || !self.nodes.have_names() && !new.starts_first();
         if is_expected || new.instances() == 0 || new.replica.is_some() {
             return None;
         }
@@ -39,14 +40,14 @@ impl Services {
                 "{name} refuses connections for a moment, this time only: its published ports pass from the engine to the proxy"
             ));
         }
-        let has_clients = has_route(new) || self.shares_ports(new);
+        let has_clients = new.has_route() || self.shares_ports(new);
         (has_clients && new.health_checks.is_empty()).then(|| {
             format!("{name} has no health check, so its new instance gets requests as soon as it runs; add a healthcheck")
         })
     }
 
     fn reason_to_stop_first(&self, old: &AppSpec, new: &AppSpec) -> Option<String> {
-        if let Some(data) = shared_data(old, new).filter(|_| !new.overlaps_on_data()) {
+        if let Some(data) = contested_data(old, new) {
             return Some(format!("both would use {data}, and two writers can destroy it"));
         }
         if new.update_policy().and_then(|policy| policy.order) == Some(UpdateOrder::StopFirst) {
@@ -76,8 +77,7 @@ impl Services {
 
     /// Why the only machine has no port for a new instance beside the old one.
     fn port_reason(&self, old: &AppSpec, new: &AppSpec) -> Option<String> {
-        let mut needed = new.fixed_ports().filter(|port| old.fixed_ports().any(|held| held.collides(port)));
-        let number = needed.next().filter(|_| self.has_one_node)?.number;
+        let number = contested_port(old, new).filter(|_| self.has_one_node)?;
         if let Some(number) = self.offered_port(new) {
             return Some(format!(
                 "both need the port {number}, which is among those that the node offers to tasks"
@@ -88,7 +88,7 @@ impl Services {
         }
         let cause = if !has_forwardable_ports(new) {
             "the proxy shares only single TCP ports of a bridge network".to_owned()
-        } else if self.proxy_ability() == ProxyAbility::Nothing || asks_for_overlap(new) {
+        } else if self.proxy_ability() == ProxyAbility::Nothing || new.asks_for_overlap() {
             "only a node that runs as root beside Docker can share it".to_owned()
         } else {
             format!("the engine binds its ports so that it sees the addresses of its clients; {START_FIRST}")

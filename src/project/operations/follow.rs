@@ -149,6 +149,8 @@ pub fn described(failure: &ReleaseFailure, container: Option<&str>, must_complet
         FailureCause::Exited(code) => format!("container {container} exited ({code})"),
         FailureCause::Unhealthy => format!("container {container} is unhealthy"),
         FailureCause::NotRemoved => message.clone(),
+        // The roles of its replicas are to blame, and no single container.
+        FailureCause::TimedOut if failure.container.is_none() => failure.to_string(),
         FailureCause::NotStarted
         | FailureCause::NotPlaceable
         | FailureCause::CrashLoop

@@ -65,7 +65,7 @@ pub(crate) struct BackupArgs {
 /// Arguments of `volume restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Name of the volume.
+    /// Name of the volume, or of a service with `x-mesita.primary`.
     #[arg(required_unless_present = "lost")]
     name: Option<String>,
     /// Restore each volume whose data no running node has, from its last backup. All are checked before the first begins.
@@ -227,6 +227,8 @@ async fn backup_to_file(
     let fetched = backup_files::download(target, path.clone(), &node, &file.name).await;
     fetched
         .map_err(|error| error.hint(format!("the backup stays on {} with the number {number}", node.name)))?;
+    // A declared backup may have the same store, and the archive stays as long as its verification reads it.
+    let verified = transfers::await_verification(number, &operations, printer).await?;
     if let Err(error) = operations.remove_backup(number).await {
         printer.warning(&format!("the file is complete, but {} keeps its own archive: {error}", node.name));
     }
@@ -238,6 +240,7 @@ async fn backup_to_file(
         HumanBytes(transfer.bytes.unwrap_or(0)),
         path.display()
     )];
+    report.lines.extend(verified);
     Ok(report)
 }
 
@@ -250,7 +253,11 @@ pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Pr
     let mut file = from.as_deref().map(|typed| s3.file(typed)).transpose()?.flatten();
     let local = from.filter(|_| file.is_none()).map(PathBuf::from);
     let operations = OperationClient::new(target)?;
-    let volume = operations.volume_name(&name).await?;
+    let service = operations.replicated_service(&name).await?;
+    let volume = match &service {
+        Some(id) => id.clone(),
+        None => operations.volume_name(&name).await?,
+    };
     if only {
         operations.check_has_copies().await?;
     }
@@ -269,19 +276,25 @@ pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Pr
         let upload = file.insert(backup_files::upload_place(&Default::default()));
         if backup_files::is_encrypted(path)? {
             upload.name.push_str(ENCRYPTED_SUFFIX);
-        } else if let Some(problem) =
-            other_volume_problem(&volume, &backup_files::check(path).await?).filter(|_| !yes)
-        {
-            return Err(ClientError::new(problem).hint(OTHER_VOLUME_REMEDY));
+        } else {
+            let present = backup_files::check(path).await?;
+            // Only the cluster knows the volumes of a service.
+            if let Some(problem) =
+                other_volume_problem(&volume, &present).filter(|_| !yes && service.is_none())
+            {
+                return Err(ClientError::new(problem).hint(OTHER_VOLUME_REMEDY));
+            }
         }
     }
-    let plan = operations.begin(&request(file, to), true).await?;
-    let Purpose::Restore { file, .. } = &plan.purpose else { return Ok(transfers::report(&plan)) };
-    plan.warnings.iter().for_each(|warning| printer.warning(warning));
+    let planned = operations.begin_joint(&request(file, to), true).await?;
+    let plan = &planned.first;
+    let Purpose::Restore { file, .. } = &plan.purpose else { return Ok(transfers::report(plan)) };
+    let warnings = planned.warnings();
+    warnings.iter().for_each(|warning| printer.warning(warning));
     if !start.dry_run {
         let source = local.as_ref().map_or_else(|| file.to_string(), |path| path.display().to_string());
-        let names = plan.names().join(", ");
-        if plan.volumes.len() > 1 {
+        let names = planned.names().join(", ");
+        if plan.volumes.len() > 1 && service.is_none() {
             printer.warning(&format!(
                 "one service writes to {names}, so they go back together; --only restores {volume} alone"
             ));
@@ -298,8 +311,8 @@ pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Pr
             backup_files::upload(target, path, &plan.to, &file.name).await?;
         }
     }
-    let request = request(Some(file.clone()), Some(plan.to.agent_id.clone()));
-    transfers::run(&request, start, &plan.warnings, &operations, printer).await
+    let to = if service.is_some() { None } else { Some(plan.to.agent_id.clone()) };
+    transfers::run(&request(Some(file.clone()), to), start, &warnings, &operations, printer).await
 }
 
 pub(super) async fn verify(

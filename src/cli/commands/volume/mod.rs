@@ -60,7 +60,7 @@ pub(crate) enum VolumeCommand {
     ///
     /// If the node of the volume is down, the service starts on another one. The backup is unpacked and checked before
     /// anything is replaced, and the replaced data stays as an old copy. Other volumes to which the same services write go
-    /// back in time, too.
+    /// back in time, too. The name of a service with a primary restores all its replicas together.
     Restore(Box<RestoreArgs>),
     /// List the current and the old copies of volumes, with their nodes, sizes and times.
     Copies {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
-use mesita_client::services::operations::OperationClient;
+use mesita_client::services::operations::{JointTransfers, OperationClient, POLL_INTERVAL};
 use mesita_client::{ClientError, Reporter as _, Result};
 use serde_json::json;
 
@@ -65,25 +65,23 @@ pub(super) async fn run(
     operations: &OperationClient,
     printer: Printer,
 ) -> Result<Report> {
-    let transfer = operations.begin(request, start.dry_run).await?;
-    let warn = |transfer: &Transfer, earlier: &[String]| {
-        let new = transfer.warnings.iter().filter(|text| !known.contains(text) && !earlier.contains(text));
+    let begun = operations.begin_joint(request, start.dry_run).await?;
+    let warnings = begun.warnings();
+    let JointTransfers { first: transfer, joint } = begun;
+    let warn = |texts: &[String], earlier: &[String]| {
+        let new = texts.iter().filter(|text| !known.contains(text) && !earlier.contains(text));
         new.for_each(|text| printer.warning(text));
     };
-    warn(&transfer, &[]);
+    warn(&warnings, &[]);
     if start.dry_run {
-        let services =
-            if transfer.services.is_empty() { "no service".to_owned() } else { transfer.services.join(", ") };
-        return Ok(Report {
-            lines: vec![format!("{transfer} could begin; it concerns {services}")],
-            ..report(&transfer)
-        });
+        let lines = std::iter::once(&transfer).chain(&joint).map(dry_run_line).collect();
+        return Ok(Report { lines, ..joint_report(&transfer, &joint) });
     }
     if start.detach {
-        return Ok(report(&transfer));
+        return Ok(joint_report(&transfer, &joint));
     }
     let ended = follow(transfer.number, operations, printer).await?;
-    warn(&ended, &transfer.warnings);
+    warn(&ended.warnings, &warnings);
     if matches!(ended.purpose, Purpose::Backup { .. }) {
         let mut storing = Box::pin(operations.await_cluster_backups(ended.number));
         let warnings = match tokio::time::timeout(SILENT_WAIT, &mut storing).await {
@@ -97,7 +95,55 @@ pub(super) async fn run(
         };
         warnings.iter().for_each(|text| printer.warning(text));
     }
-    Ok(report(&ended))
+    let mut others = Vec::new();
+    for other in &joint {
+        others.push(operations.transfer(other.number).await?);
+    }
+    let mut report = joint_report(&ended, &others);
+    if matches!(ended.purpose, Purpose::Backup { .. }) {
+        report.lines.extend(await_verification(ended.number, operations, printer).await?);
+    }
+    Ok(report)
+}
+
+/// Waits for the declared verification of a new backup. Returns a line about its success, or `None` if it has none.
+pub(super) async fn await_verification(
+    number: u64,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Option<String>> {
+    let mut listed = operations.backups().await?;
+    if listed.verifying.contains(&number) {
+        printer.note(&format!("the backup {number} is stored; waiting for its declared verification"));
+    }
+    while listed.verifying.contains(&number) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        listed = operations.backups().await?;
+    }
+    let Some(backup) = listed.backups.iter().find(|backup| backup.number == number) else { return Ok(None) };
+    if let Some(failure) = &backup.verification_failure {
+        return Err(ClientError::new(format!(
+            "the backup {number} is stored, but its verification has failed: {failure}"
+        ))
+        .hint("`mesita volume verify` tries it again"));
+    }
+    Ok(backup.verified.map(|_| format!("verified the backup {number}")))
+}
+
+fn dry_run_line(transfer: &Transfer) -> String {
+    let services =
+        if transfer.services.is_empty() { "no service".to_owned() } else { transfer.services.join(", ") };
+    format!("{transfer} could begin; it concerns {services}")
+}
+
+/// The report of a transfer, and of those that are joint with it.
+fn joint_report(first: &Transfer, others: &[Transfer]) -> Report {
+    let mut all = report(first);
+    if !others.is_empty() {
+        all.json["joint"] = json!(others);
+        all.lines.extend(others.iter().flat_map(|other| report(other).lines));
+    }
+    all
 }
 
 /// Shows the progress of a transfer until it has succeeded.

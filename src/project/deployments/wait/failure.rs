@@ -7,6 +7,7 @@ use mesita_client::services::names::short_service;
 use mesita_client::services::state::{Deployment, Service};
 use mesita_client::{ClientError, Exit};
 
+use super::primaries;
 use crate::deployments::explanation;
 
 /// What the user does after a failure.
@@ -105,6 +106,7 @@ impl DeploymentFailure {
                         lines.unwrap_or_else(|error| vec![format!("{id} cannot be explained: {error}")]);
                     message.extend(lines.iter().map(|line| format!("\n{line}")));
                 }
+                message += &primary_lines(services, &changed_services(services, change).await).await;
                 ClientError::with(Exit::TimedOut, message)
             }
         }
@@ -158,14 +160,27 @@ pub(super) fn text_of(service: &Service) -> String {
     text
 }
 
-async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> ClientError {
+/// The services of a change, for a message. If a request fails, the message simply omits that service.
+async fn changed_services(services: &MarathonClient, change: &Change) -> Vec<Service> {
     let mut found = Vec::new();
     for (id, _) in &change.wanted {
-        // If this request fails, the message simply omits the service.
         if let Ok(Some(service)) = services.find(id).await {
             found.push(service);
         }
     }
+    found
+}
+
+/// A line of a message for each service that does not have exactly one primary.
+async fn primary_lines(services: &MarathonClient, changed: &[Service]) -> String {
+    match primaries::problems(services, changed).await {
+        Ok(problems) => problems.iter().map(|(name, problem)| format!("\n{name}: {problem}")).collect(),
+        Err(error) => format!("\nthe roles of the replicas are not known: {error}"),
+    }
+}
+
+async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> ClientError {
+    let found = changed_services(services, change).await;
     let unsettled = found.iter().filter(|service| !service.is_settled());
     let unsettled: Vec<_> = unsettled.map(|service| (service.id.as_str(), service.is_up_to_date())).collect();
     // If this request fails, the message may explain a service that waits for another one.
@@ -186,6 +201,7 @@ async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> 
         };
     }
     message.extend(reasons.iter().map(|line| format!("\n{line}")));
+    message += &primary_lines(services, &found).await;
     let name = stuck.map_or("SERVICE", |id| short_service(id, services.project()));
     ClientError::with(Exit::TimedOut, message)
         .hint(format!("`mesita explain {name}` says later what it still waits for"))

@@ -11,6 +11,7 @@ pub use self::failure::DeploymentFailure;
 use self::progress::{Progress, ProgressStyle};
 
 mod failure;
+mod primaries;
 mod progress;
 mod reruns;
 mod timeout;
@@ -97,7 +98,8 @@ pub async fn with_reasons(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), DeploymentFailure> {
-    let (mut printed, mut change) = (None, change.clone());
+    let mut printed = None;
+    let mut change = change.clone();
     loop {
         let progress = Progress::new(services, &change, ProgressStyle::Reasons(BTreeSet::new()), reporter);
         let error = match wait(progress, timeout, true).await {
@@ -127,7 +129,8 @@ async fn wait(
     timeout: Duration,
     is_patient: bool,
 ) -> Result<(), DeploymentFailure> {
-    let (services, change) = (progress.services, progress.change);
+    let services = progress.services;
+    let change = progress.change;
     let waiting = Box::pin(async {
         match change.release.as_ref().filter(|release| release.monitor.is_none()) {
             Some(release) => verdict::follow(&mut progress, release, is_patient).await,

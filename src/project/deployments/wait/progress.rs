@@ -11,6 +11,7 @@ use mesita_client::services::state::Service;
 use mesita_client::{ProgressDisplay, Reporter, Result};
 
 use super::failure::{DeploymentFailure, text_of};
+use super::primaries;
 use super::reruns::Reruns;
 
 /// Interval between two requests for the state of the deployment.
@@ -36,6 +37,10 @@ pub(super) struct Progress<'a> {
     pub(super) change: &'a Change,
     pub(super) reporter: &'a dyn Reporter,
     pub(super) reruns: Reruns,
+    /// False once the cluster has judged the roles of replicas.
+    pub(super) awaits_primaries: bool,
+    /// The services whose lines say that they lack a primary.
+    without_primary: BTreeSet<String>,
     style: ProgressStyle,
     round: u32,
     /// The name of each service in its line. A service that is gone keeps the name that it had.
@@ -66,8 +71,18 @@ impl<'a> Progress<'a> {
         style: ProgressStyle,
         reporter: &'a dyn Reporter,
     ) -> Self {
-        let (names, reasons) = Default::default();
-        Self { services, change, reporter, reruns: Reruns::of(change), style, round: 0, names, reasons }
+        Self {
+            services,
+            change,
+            reporter,
+            reruns: Reruns::of(change),
+            awaits_primaries: true,
+            without_primary: BTreeSet::new(),
+            style,
+            round: 0,
+            names: BTreeMap::new(),
+            reasons: BTreeMap::new(),
+        }
     }
 
     /// Leaves every line with its last text.
@@ -88,6 +103,8 @@ impl<'a> Progress<'a> {
         let requests = Vec::from_iter(change.wanted.iter().map(|(id, _)| services.find(id)));
         let list: Vec<_> = stream::iter(requests).buffered(PARALLEL_REQUESTS).try_collect().await?;
         let (mut undone, mut failures) = (String::new(), Vec::new());
+        let replicas: Vec<Service> =
+            list.iter().flatten().filter(|one| one.replica.is_some()).cloned().collect();
         for ((id, wanted), found) in change.wanted.iter().zip(list) {
             let name =
                 found.as_ref().map_or_else(|| short_service(id, project), |one| one.short_name(project));
@@ -112,10 +129,36 @@ impl<'a> Progress<'a> {
             self.show_service(&name, &service);
             state.is_settled &= service.is_settled();
         }
+        if state.is_settled {
+            state.is_settled = self.check_primaries(&replicas, is_explained).await?;
+        }
         state.blocked = failures.into_iter().min_by_key(|(only_waits, _)| *only_waits).map(|(_, one)| one);
         let message = format!("the deployment {} ended without success{undone}", change.deployment);
         state.undone = (!is_deploying && !undone.is_empty()).then_some(DeploymentFailure::Undone(message));
         Ok(state)
+    }
+
+    /// Whether each service of these replicas has exactly one primary. An election is normal, so only a round that `is_explained`
+    /// shows a problem.
+    async fn check_primaries(&mut self, replicas: &[Service], is_explained: bool) -> Result<bool> {
+        let replicas = if self.awaits_primaries { replicas } else { &[] };
+        let problems = primaries::problems(self.services, replicas).await?;
+        let current: BTreeSet<String> = problems.keys().cloned().collect();
+        for name in &self.without_primary - &current {
+            self.without_primary.remove(&name);
+            self.show(&name, "has its primary");
+        }
+        for (name, problem) in problems.iter().filter(|_| is_explained) {
+            self.without_primary.insert(name.clone());
+            self.show(name, &format!("waiting: {problem}"));
+            let line = format!("{name}: {problem}");
+            if let ProgressStyle::Reasons(shown) = &mut self.style
+                && shown.insert(line.clone())
+            {
+                self.reporter.note(&line);
+            }
+        }
+        Ok(problems.is_empty())
     }
 
     fn note_reason(&mut self, name: &str, service: &Service, explanation: &Explanation) {

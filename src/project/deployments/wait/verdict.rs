@@ -29,7 +29,16 @@ pub(super) async fn follow(
         }
     };
     match verdict {
-        Some(Verdict::Succeeded) => {}
+        Some(Verdict::Succeeded) => progress.awaits_primaries = false,
+        // The services look ready, but the roles of replicas are wrong.
+        Some(Verdict::Failed(failure)) if failure.cause == FailureCause::TimedOut => {
+            let message = format!("release {} has failed: {failure}", release.number);
+            let hint = format!(
+                "`mesita ps {0}` shows the roles, and `mesita logs {0}` the election",
+                failure.service
+            );
+            return Err(ClientError::with(Exit::DeploymentFailed, message).hint(hint).into());
+        }
         // The services run, and only something on a machine stays.
         Some(Verdict::Failed(failure)) if failure.cause == FailureCause::NotRemoved => {
             progress.reporter.warning(&failure.message)

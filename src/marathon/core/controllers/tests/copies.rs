@@ -29,7 +29,11 @@ pub(super) struct Disks {
     pub(super) orders: Vec<VolumeOrder>,
     /// Replaces the answers to some orders.
     pub(super) fault: fn(&Step) -> Option<OrderState>,
+    /// The orders for a volume that get no answer.
+    pub(super) withheld: Option<(&'static str, StepFilter)>,
 }
+
+pub(super) type StepFilter = fn(&Step) -> bool;
 
 /// A service with mounts such as `data:/data:ro`.
 pub(super) fn mounting(id: &str, mounts: &[&str]) -> Value {
@@ -71,8 +75,13 @@ fn stamped(volume: &str, id: &str, generation: u64) -> ReportedCopy {
 impl Disks {
     /// Apps that ran before the masters recorded copies.
     pub(super) fn running(apps: &[Value]) -> Self {
-        let mut disks =
-            Self { nodes: cluster(apps), copies: BTreeMap::new(), orders: Vec::new(), fault: |_| None };
+        let mut disks = Self {
+            nodes: cluster(apps),
+            copies: BTreeMap::new(),
+            orders: Vec::new(),
+            fault: |_| None,
+            withheld: None,
+        };
         disks.nodes.script.core.set_copy_records(true);
         disks.run(3);
         disks
@@ -142,7 +151,12 @@ impl Disks {
 
     /// Answers orders until the framework has no more.
     fn answer(&mut self) {
-        let is_order = |effect: &Effect| matches!(effect, Effect::OrderVolumes { .. });
+        let withheld = self.withheld;
+        let is_withheld = |order: &VolumeOrder| {
+            withheld.is_some_and(|(name, is_step)| is_step(&order.step) && order.volumes[0].name == name)
+        };
+        let is_order =
+            |effect: &Effect| matches!(effect, Effect::OrderVolumes { order, .. } if !is_withheld(order));
         while let Some(at) = self.nodes.script.effects.iter().position(is_order) {
             let Effect::OrderVolumes { round, order } = self.nodes.script.effects.remove(at) else {
                 continue;
@@ -285,6 +299,7 @@ fn only_the_move_of_a_volume_that_no_task_has_created_may_begin_with_an_empty_on
             copies: BTreeMap::new(),
             orders: Vec::new(),
             fault,
+            withheld: None,
         };
         disks.nodes.script.core.set_copy_records(has_copy_records);
         disks.run(3);

@@ -125,11 +125,52 @@ fn a_verification_keeps_its_backup_but_does_not_delay_the_restore_of_a_lost_mach
 }
 
 #[test]
+fn a_backup_by_hand_gets_the_declared_verification() {
+    let mut disks =
+        Disks::running(&[declaring("/db", json!({ "verifyCommand": "count rows", "pause": true }))]);
+    disks.create_key();
+    disks.run(1);
+    disks.withheld = Some(("data", |step| matches!(step, Step::Verify { .. })));
+    let volume = "data".to_owned();
+    let by_hand = TransferRequest::Backup { volume, store: None, hooks: None, copy: None, pauses: false };
+    assert_eq!(disks.transfer(by_hand)["isScheduled"], false);
+    assert_eq!(disks.listed("verifying"), [1]);
+    disks.withheld = None;
+    disks.fault = |step| {
+        let Step::Verify { command, .. } = step else { return None };
+        Some(OrderState::Failed(TransferError::lasting(command.clone()?)))
+    };
+    disks.run(1);
+    assert_eq!(disks.listed("backups")[0]["verificationFailure"], "count rows");
+    assert!(!disks.listed("verifying").contains(&json!(1)));
+}
+
+fn of_size<const BYTES: u64>(step: &Step) -> Option<OrderState> {
+    matches!(step, Step::Store(_)).then(|| OrderState::Done(DataSize { bytes: BYTES, ..DataSize::default() }))
+}
+
+#[test]
+fn the_last_backup_before_a_drop_and_its_warning_stay_until_the_operator_removes_it() {
+    let mut disks = Disks::running(&[declaring("/db", json!({ "keep": { "last": 1 }, "pause": true }))]);
+    disks.create_key();
+    disks.fault = of_size::<9_000_000>;
+    disks.run(35);
+    disks.fault = of_size::<200>;
+    disks.run(50);
+    let sizes =
+        |disks: &mut Disks| Vec::from_iter(disks.listed("backups").iter().map(|one| one["bytes"].clone()));
+    assert_eq!(sizes(&mut disks), [9_000_000, 200]);
+    let full = disks.listed("backups")[0]["number"].as_u64().expect("a number");
+    assert!(disks.data_warnings().contains(&format!("--rm {full}`")), "{}", disks.data_warnings());
+
+    disks.nodes.ask(&OperationRequest::RemoveBackup(full)).expect("removed");
+    assert_eq!(disks.data_warnings(), "");
+    disks.run(20);
+    assert_eq!((sizes(&mut disks), disks.data_warnings()), (vec![json!(200)], String::new()));
+}
+
+#[test]
 fn a_much_smaller_backup_is_reported_unless_compression_explains_it() {
-    fn of_size<const BYTES: u64>(step: &Step) -> Option<OrderState> {
-        matches!(step, Step::Store(_))
-            .then(|| OrderState::Done(DataSize { bytes: BYTES, ..DataSize::default() }))
-    }
     let mut disks = Disks::with_database();
     let mut warnings_after = |fault| {
         disks.fault = fault;

@@ -12,6 +12,8 @@ mod operations;
 mod probation;
 mod recovery;
 mod releases;
+mod replica_releases;
+mod replica_restores;
 mod replicas;
 mod rollback;
 mod start_stop;

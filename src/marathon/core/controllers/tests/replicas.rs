@@ -20,7 +20,7 @@ use crate::core::script_tests::{Script, app, seconds};
 
 const NONE: [&str; 0] = [];
 
-fn replicas(count: u32) -> Vec<Value> {
+pub(super) fn replicas(count: u32) -> Vec<Value> {
     let replica = |slot| {
         let mut app = mounting(&format!("/db-{slot}"), &[&format!("data-{slot}:/data")]);
         app["labels"][REPLICA] =
@@ -32,7 +32,7 @@ fn replicas(count: u32) -> Vec<Value> {
 }
 
 /// Three healthy replicas on `a`, `c` and `b`. The first is the primary.
-fn healthy(apps: &[Value]) -> Disks {
+pub(super) fn healthy(apps: &[Value]) -> Disks {
     let mut disks = Disks::running(apps);
     (1..=3).for_each(|slot| disks.nodes.tell(slot, true, slot == 1));
     assert_eq!(disks.nodes.places(), "acb");
@@ -57,7 +57,7 @@ fn move_to_a(volume: &str) -> TransferRequest {
 
 impl Nodes {
     /// The agent of a replica reports the results of both checks.
-    fn tell(&mut self, slot: u32, is_healthy: bool, is_primary: bool) {
+    pub(super) fn tell(&mut self, slot: u32, is_healthy: bool, is_primary: bool) {
         let command = Some(check_status_info::Command { exit_code: Some((!is_primary).into()) });
         let task = self.script.tasks_of(&format!("/db-{slot}")).remove(0);
         self.script.update_with(&task, TaskRunning, |status| {
@@ -67,7 +67,7 @@ impl Nodes {
         self.script.commit();
     }
 
-    fn places(&self) -> String {
+    pub(super) fn places(&self) -> String {
         (1..=4).map(|slot| self.hosts(&format!("/db-{slot}"))).collect()
     }
 
@@ -266,7 +266,11 @@ fn a_backup_that_would_stop_a_second_replica_fails_in_the_end_but_a_restore_goes
     let failed = disks.nodes.transfer(number);
     assert!(failed["phase"] == "failed" && failed["problem"].to_string().contains("/db-3"), "{failed}");
     assert_eq!(disks.nodes.script.tasks(), tasks);
-    assert_eq!(disks.transfer(restore("data-2", false))["phase"], "starting");
+    // The next scheduled backup waits for the same replica.
+    let transfers = disks.nodes.ask(&OperationRequest::Transfers).expect("listed");
+    let last = transfers["transfers"].as_array().and_then(|all| all.last()?["number"].as_u64());
+    disks.nodes.ask(&OperationRequest::Cancel(last.expect("a number"))).expect("cancelled");
+    assert_eq!(disks.transfer(restore("/db", false))["phase"], "starting");
 }
 
 #[test]
@@ -365,6 +369,8 @@ fn a_release_removes_the_replicas_that_a_service_no_longer_has_and_no_other_serv
         let mut actions = script.release(&apply(&services)).actions;
         actions.retain(|_, action| !matches!(action, ServiceAction::Keep | ServiceAction::Create));
         assert_eq!(Vec::from_iter(actions.into_keys()), removed);
+        script.start_all();
+        script.run_for(seconds(3));
         script.start_all();
     }
 }

@@ -1,0 +1,101 @@
+//! Holds the success of a release back until each of its services with `primary` has exactly one.
+//!
+//! Healthy replicas may still be electing, so they get [`election_timeout`]. And the last one may not have reported its role yet,
+//! so the result must stand for one round of the checks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::projects::{FailureCause, Goal, ReleaseFailure, Verdict};
+use mesita_base::time::{Mono, seconds_capped};
+use mesita_definitions::AppSpec;
+
+use super::progress::{OpenRelease, Releases};
+use crate::View;
+use crate::replicas::has_primary;
+
+/// Time that healthy replicas get to elect a primary. Patroni and Sentinel notice its loss after 30 s by default.
+const MIN_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Limit of the times that come from a definition.
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
+/// Time in which the result of a check reaches the leader.
+const REPORT_TIME: Duration = Duration::from_secs(1);
+
+/// The wait of a release that lacks nothing but its primaries.
+#[derive(Debug)]
+pub(super) struct ElectionClock {
+    healthy_since: Mono,
+    /// Since when each service has exactly one primary.
+    elected_since: Option<Mono>,
+}
+
+/// How long the healthy replicas of a service may be without a primary. A longer `start_period` extends that.
+pub(super) fn election_timeout(app: &AppSpec, release: &OpenRelease) -> Duration {
+    let periods = app.definition.health_checks.iter().map(|check| check.grace_period_seconds);
+    let own = seconds_capped(periods.fold(0.0, f64::max), MAX_WAIT).max(MIN_ELECTION_TIMEOUT);
+    // A client that waits for a monitored release has no timeout of its own.
+    let asked = release.order.monitoring.as_ref().and_then(|monitoring| monitoring.timeout_seconds);
+    asked.map_or(own, |seconds| own.min(Duration::from_secs(seconds)))
+}
+
+/// The failure of a release because of the whole service of a replica.
+pub(super) fn service_failure(app: &AppSpec, message: String) -> Verdict {
+    let service = app.replica.as_ref().map_or_else(|| app.id(), |replica| &replica.service).to_owned();
+    let cause = FailureCause::TimedOut;
+    Verdict::Failed(ReleaseFailure { service, container: None, is_dependency: false, cause, message })
+}
+
+impl Releases {
+    /// Turns the verdict on the tasks of a release into the one that the roles of its replicas allow.
+    pub(super) fn with_primaries(
+        &mut self,
+        view: &View,
+        release: &OpenRelease,
+        verdict: Option<Verdict>,
+        now: Mono,
+    ) -> Option<Verdict> {
+        // As with Docker Compose, the other goals do not wait for checks.
+        let awaits_checks = matches!(release.order.goal, Goal::Healthy | Goal::Settled);
+        if verdict != Some(Verdict::Succeeded) || !awaits_checks {
+            self.elections.remove(&release.key());
+            return verdict;
+        }
+        let started = release.order.started.iter().filter_map(|id| view.app(id));
+        let services: BTreeMap<_, _> =
+            started.filter(|app| has_primary(app)).map(|app| (app.replica_set_id(), app)).collect();
+        if services.is_empty() {
+            return verdict;
+        }
+        let new = ElectionClock { healthy_since: now, elected_since: None };
+        let clock = self.elections.entry(release.key()).or_insert(new);
+        for app in services.values() {
+            let Some(problem) = view.primary_problem(app) else { continue };
+            clock.elected_since = None;
+            let timeout = election_timeout(app, release);
+            if now.since(clock.healthy_since) < timeout {
+                return None;
+            }
+            return Some(service_failure(app, format!("after {} s, {problem}", timeout.as_secs())));
+        }
+        let elected = now.since(*clock.elected_since.get_or_insert(now));
+        verdict.filter(|_| services.values().all(|app| elected >= view.time_for_reports(app, release)))
+    }
+}
+
+impl View {
+    /// Time in which all replicas of a service report their present roles. Zero if the release has started none of them.
+    fn time_for_reports(&self, app: &AppSpec, release: &OpenRelease) -> Duration {
+        let mut replicas = self.replicas(app.id());
+        replicas.retain(|replica| replica.instances() > 0);
+        let mut statuses = replicas.iter().flat_map(|replica| self.statuses(replica.id()));
+        let has_new_task = statuses.any(|one| one.started.is_none_or(|time| time.nanos() >= release.time_ns));
+        let Some(check) = app.definition.check.as_ref().filter(|_| has_new_task) else {
+            return Duration::ZERO;
+        };
+        let mut seconds = check.interval_seconds;
+        if replicas.iter().any(|replica| self.role_of(replica.id()).is_none()) {
+            seconds += check.timeout_seconds;
+        }
+        seconds_capped(seconds, MAX_WAIT) + REPORT_TIME
+    }
+}

@@ -1,0 +1,153 @@
+//! Ends the replicas that a service no longer has: one at a time, and the primary last.
+//!
+//! 1. [`ReleaseDraft::postpone_surplus_replicas`] keeps them, with the label [`REMOVED_BY_RELEASE`].
+//! 2. When the other services of the release are ready, [`Releases::after_scale_in`] removes the next one. By then the `pre_stop`
+//!    hook of a primary can hand its role only to a replica that stays.
+//!
+//! After a failure, the remaining ones run on until the next release.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mesita_api::kept_container::{HOOKS, Hooks};
+use mesita_api::projects::{Goal, Verdict};
+use mesita_base::time::Mono;
+use mesita_definitions::routes::REMOVED_BY_RELEASE;
+use mesita_definitions::{AppSpec, Operation};
+
+use super::containers::name_of;
+use super::planning::ReleaseDraft;
+use super::primaries::{election_timeout, service_failure};
+use super::progress::{OpenRelease, Releases, propose_removal};
+use crate::replicas::has_primary;
+use crate::{Turn, View};
+
+/// Time before each removal, in which the database and its checks can react to the change before.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Since when the next removal of a release has been possible, or has been impossible.
+#[derive(Debug)]
+pub(super) struct RemovalClock {
+    is_possible: bool,
+    since: Mono,
+}
+
+impl ReleaseDraft<'_> {
+    /// Keeps the running replicas that the release removes from services that stay. Returns their ids.
+    pub(super) fn postpone_surplus_replicas(&mut self, number: u64) -> BTreeSet<String> {
+        let changes_definitions = matches!(self.order.operation, Operation::Apply | Operation::Rollback);
+        if !changes_definitions || self.order.goal == Goal::Created {
+            return BTreeSet::new();
+        }
+        let services = self.started_services();
+        let staying: BTreeSet<&str> = services.iter().filter_map(|app| app.replica_set_id()).collect();
+        let removed = self.order.removed.iter().filter_map(|id| self.before.get(id));
+        let mut surplus = Vec::from_iter(removed.cloned());
+        surplus.retain(|old| old.replica_set_id().is_some_and(|set| staying.contains(set)));
+        surplus.retain(|old| self.view.live_instances(old.id()).next().is_some());
+        for old in &surplus {
+            self.relabel(old, REMOVED_BY_RELEASE, Some(number.to_string()));
+            if self.view.is_primary(old.id()) && !has_pre_stop_hook(old) {
+                self.warnings.push(format!(
+                    "{} is the primary, and has no pre_stop hook that hands its role over; writes fail from its end until the others have elected one",
+                    name_of(old)
+                ));
+            }
+        }
+        surplus.iter().map(|old| old.id().to_owned()).collect()
+    }
+}
+
+fn has_pre_stop_hook(app: &AppSpec) -> bool {
+    // The master refuses a definition whose hooks cannot be read.
+    let hooks = app.definition.labels.get(HOOKS).and_then(|text| serde_json::from_str::<Hooks>(text).ok());
+    hooks.is_some_and(|hooks| !hooks.pre_stop.is_empty())
+}
+
+impl Releases {
+    /// Holds the success of a release back until it has removed its surplus replicas.
+    pub(super) fn after_scale_in(
+        &mut self,
+        turn: &mut Turn<'_>,
+        release: &OpenRelease,
+        verdict: Option<Verdict>,
+    ) -> Option<Verdict> {
+        let view = turn.view;
+        let now = turn.now.mono;
+        let is_ready = verdict == Some(Verdict::Succeeded);
+        let Some(next) = view.next_surplus_replica(release).filter(|_| is_ready || verdict.is_none()) else {
+            self.removals.remove(&release.key());
+            return verdict;
+        };
+        // A replica that is down would hold up the update of the others.
+        if !is_ready && !view.is_dispensable(next) || view.has_ending_replica(release) {
+            self.removals.remove(&release.key());
+            return None;
+        }
+        let obstacle = view.removal_obstacle(next, release);
+        let new = || RemovalClock { is_possible: obstacle.is_none(), since: now };
+        let clock = self.removals.entry(release.key()).or_insert_with(new);
+        if clock.is_possible != obstacle.is_none() {
+            *clock = new();
+        }
+        let waited = now.since(clock.since);
+        match obstacle {
+            None if waited >= PAUSE => {
+                self.removals.remove(&release.key());
+                propose_removal(turn, vec![next.id().to_owned()]);
+                None
+            }
+            Some(obstacle) if is_ready && waited >= election_timeout(next, release) => {
+                let name = name_of(next);
+                let message =
+                    format!("{name} runs on, because {obstacle}; `mesita stop {name}` overrules that");
+                Some(service_failure(next, message))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl View {
+    /// The replica that a release removes next: one that is down, then the secondary with the highest number, then a primary.
+    fn next_surplus_replica(&self, release: &OpenRelease) -> Option<&AppSpec> {
+        let order = &release.order;
+        let started = order.started.iter().filter_map(|id| self.app(id));
+        let staying: BTreeSet<&str> = started.filter_map(AppSpec::replica_set_id).collect();
+        let waiting = order.removed.iter().filter(|id| self.awaits_removal(id, release));
+        let surplus = waiting
+            .filter_map(|id| self.app(id))
+            .filter(|app| app.replica_set_id().is_some_and(|set| staying.contains(set)));
+        surplus.max_by_key(|app| {
+            let slot = app.replica.as_ref().map(|replica| replica.slot);
+            (self.is_dispensable(app), !self.is_primary(app.id()), slot)
+        })
+    }
+
+    /// Whether a replica is down, so that its end takes nothing from the others.
+    fn is_dispensable(&self, app: &AppSpec) -> bool {
+        self.is_confirmed() && !self.is_up(app) && !self.is_primary(app.id())
+    }
+
+    /// Whether the task of a replica that the release has removed still runs on a machine that answers.
+    fn has_ending_replica(&self, release: &OpenRelease) -> bool {
+        let removed = release.order.removed.iter().filter(|id| self.app(id).is_none());
+        let mut statuses = removed.flat_map(|id| self.statuses(id));
+        statuses.any(|one| !one.is_unreachable && one.app.is_some_and(|app| app.replica.is_some()))
+    }
+
+    /// Why a surplus replica must not end now.
+    fn removal_obstacle(&self, app: &AppSpec, release: &OpenRelease) -> Option<String> {
+        let replicas = self.replicas(app.id());
+        // It may be the only one that can take over.
+        if has_primary(app) && !replicas.iter().any(|one| self.is_primary(one.id())) {
+            return Some("no replica is the primary".to_owned());
+        }
+        if self.is_dispensable(app) {
+            return None;
+        }
+        let mut staying = replicas.into_iter().filter(|one| !release.order.removed.contains(one.id()));
+        let down = staying.find(|one| !self.is_up(one))?;
+        Some(format!("{} is not healthy", name_of(down)))
+    }
+}
