@@ -7,6 +7,7 @@ pub(super) mod data;
 mod dumps;
 mod scratch;
 pub(super) mod user_access;
+mod whole_output;
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use bollard::models::ExecConfig;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use futures_util::{Stream, StreamExt as _};
-use tokio::io::{AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncRead, AsyncWriteExt as _, BufReader};
 use tokio::sync::mpsc;
 
 use crate::containerizer::hooks::keep_end;
@@ -28,7 +28,7 @@ exec /bin/sh -c "$0""#;
 /// The data that a command reads or writes.
 #[derive(Default)]
 pub(super) struct Streams {
-    pub(super) stdin: Option<tokio::fs::File>,
+    pub(super) stdin: Option<Box<dyn AsyncRead + Send + Unpin>>,
     pub(super) stdout: Option<mpsc::Sender<Bytes>>,
 }
 

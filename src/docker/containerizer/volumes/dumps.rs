@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::commands::{Streams, run, shell, shell_with_pipefail};
 use super::data::{EngineVolumes, no_answer};
 use super::scratch::{ScratchContainer, ServiceContainer, health_check, listens, no_writer, writer};
+use super::whole_output;
 use crate::containerizer::archives::FILES_DIRECTORY;
 use crate::containerizer::containers::is_running;
 
@@ -54,9 +55,8 @@ impl EngineVolumes {
         let client = self.client().await?;
         let found = writer(client, &[volume]).await.map_err(TransferError::passing)?;
         let settings = found.filter(is_running).ok_or_else(no_writer)?;
-        let (id, streams) =
-            (settings.id.as_deref().unwrap_or_default(), Streams { stdin: None, stdout: Some(output) });
-        let outcome = run(client, id, shell_with_pipefail(&commands.dump), streams).await;
+        let id = settings.id.as_deref().unwrap_or_default();
+        let outcome = whole_output::run(client, id, &commands.dump, output).await;
         if let Some(failure) = outcome.map_err(|error| no_answer(&error))? {
             return Err(TransferError::lasting(format!("the dump has failed with {failure}")));
         }
@@ -108,7 +108,7 @@ impl EngineVolumes {
         let input =
             in_directory(directory, |directory| fs::File::open(inside(directory, Self::DUMP_OUTPUT)?))
                 .await?;
-        let streams = Streams { stdin: Some(input.into()), stdout: None };
+        let streams = Streams { stdin: Some(Box::new(tokio::fs::File::from(input))), stdout: None };
         let loading = run(client, name, shell_with_pipefail(load.unwrap_or(&service.load)), streams);
         let late = |_| Ok(Some(format!("a timeout after {} hours", LOAD_TIMEOUT.as_secs() / 3_600)));
         scratch

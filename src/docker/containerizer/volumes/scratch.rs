@@ -26,6 +26,28 @@ use crate::engine::{EngineError, ReadContainers as _, all_containers, explain, i
 /// Time in which the service must pass. The leader gives a transfer up after ten minutes without progress.
 const TIMEOUT: Duration = Duration::from_secs(9 * 60);
 
+/// The capabilities that a copy gets back if its service adds them: Docker's defaults, and those with which databases lock memory
+/// and set priorities and limits. Others could reach beyond the container.
+const ORDINARY_CAPABILITIES: [&str; 17] = [
+    "AUDIT_WRITE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "IPC_LOCK",
+    "KILL",
+    "MKNOD",
+    "NET_BIND_SERVICE",
+    "NET_RAW",
+    "SETFCAP",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
+    "SYS_NICE",
+    "SYS_RESOURCE",
+];
+
 /// How a service runs.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct ServiceContainer {
@@ -190,9 +212,11 @@ fn scratch_container(
             &host.mounts.unwrap_or_default(),
             volumes,
         )),
-        // The unpacked files have no labels of SELinux.
-        security_opt: Some(vec!["label=disable".to_owned()]),
+        security_opt: Some(security_options(host.security_opt.unwrap_or_default())),
+        cap_add: host.cap_add.map(|added| ordinary_capabilities(&added)),
         cap_drop: host.cap_drop,
+        // It decides to whom the files seem to belong.
+        userns_mode: host.userns_mode,
         group_add: host.group_add,
         init: host.init,
         memory: host.memory,
@@ -222,6 +246,19 @@ fn scratch_container(
         host_config: Some(host),
         ..ContainerCreateBody::default()
     }
+}
+
+fn ordinary_capabilities(added: &[String]) -> Vec<String> {
+    let added: Vec<String> = added.iter().map(|name| name.to_uppercase().replace("CAP_", "")).collect();
+    let is_added = |name: &&str| added.iter().any(|own| own == name || own == "ALL");
+    ORDINARY_CAPABILITIES.into_iter().filter(is_added).map(str::to_owned).collect()
+}
+
+/// A program may need its own filter of system calls, as PostgreSQL does for `io_uring`. The unpacked files have no labels of SELinux.
+fn security_options(mut options: Vec<String>) -> Vec<String> {
+    options.retain(|option| option.starts_with("seccomp") || option.starts_with("no-new-privileges"));
+    options.push("label=disable".to_owned());
+    options
 }
 
 /// `typed` are the mounts with which the original was created.
@@ -271,6 +308,27 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_copy_of_a_hardened_container_gets_back_only_ordinary_capabilities() {
+        let copy = |host| {
+            let original = serde_json::from_value(json!({ "HostConfig": host })).expect("a container");
+            json!(scratch_container(original, &BTreeMap::new()).host_config)
+        };
+        let hardened = copy(json!({
+            "CapDrop": ["ALL"], "CapAdd": ["CAP_SETUID", "chown", "SYS_ADMIN"],
+            "SecurityOpt": ["no-new-privileges:true", "seccomp=unconfined", "apparmor=unconfined", "label=type:x"],
+        }));
+        assert_eq!(
+            [&hardened["CapDrop"], &hardened["CapAdd"]],
+            [&json!(["ALL"]), &json!(["CHOWN", "SETUID"])]
+        );
+        assert_eq!(
+            hardened["SecurityOpt"],
+            json!(["no-new-privileges:true", "seccomp=unconfined", "label=disable"])
+        );
+        assert_eq!(copy(json!({ "CapAdd": ["ALL"] }))["CapAdd"], json!(ORDINARY_CAPABILITIES));
+    }
 
     #[test]
     fn the_copy_of_a_container_writes_to_nothing_but_the_backup() {
