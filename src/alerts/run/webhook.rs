@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, header};
 use mesita_base::text::root_cause;
 use mesita_crypto::proxy::{self, Matcher};
@@ -15,8 +15,14 @@ use crate::core::receiver::{Format, Receiver, inert, parse_url};
 
 /// Longer reasons of failures are cut.
 const MAX_REASON_BYTES: usize = 200;
+/// With these bodies and the status 200, healthchecks.io says that it has ignored a heartbeat.
+const IGNORED_HEARTBEATS: [&str; 2] = ["OK (not found)", "OK (rate limited)"];
+/// A longer body is none of these.
+const MAX_BODY_BYTES: usize = 64;
+/// Time in which such a body follows its status.
+const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Follows no redirect, and reads no body, which could repeat the URL.
+/// Follows no redirect, and repeats no body, which could have the URL.
 pub(super) async fn send(receiver: &Receiver, text: String, timeout: Duration) -> Result<(), Failure> {
     let fail = |reason: &str, counts| Failure { reason: inert(reason, MAX_REASON_BYTES), counts };
     let url = parse_url(&receiver.url).map_err(|problem| fail(problem, false))?;
@@ -37,7 +43,18 @@ pub(super) async fn send(receiver: &Receiver, text: String, timeout: Duration) -
     let (request, proxy) = (request.body(body.boxed_unsync()), Matcher::from_env().intercept(&url));
     let request = request.map_err(|error| fail(&error.to_string(), false))?;
     let reason = match tokio::time::timeout(timeout, Box::pin(proxy::send(request, proxy.as_ref()))).await {
-        Ok(Ok((response, _))) if response.status().is_success() => return Ok(()),
+        Ok(Ok((response, _connection))) if response.status().is_success() => {
+            let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect();
+            // The status stands if the body is long, broken or late.
+            let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, body).await else { return Ok(()) };
+            let body = body.to_bytes();
+            return match IGNORED_HEARTBEATS.iter().find(|text| text.as_bytes() == body.trim_ascii()) {
+                Some(text) => {
+                    Err(fail(&format!("the server answered \"{text}\", so it has ignored the request"), true))
+                }
+                None => Ok(()),
+            };
+        }
         Ok(Ok((response, _))) => {
             let is_busy = [429, 502, 503].contains(&response.status().as_u16());
             return Err(fail(&format!("the server answered {}", response.status()), !is_busy));
@@ -68,6 +85,8 @@ mod tests {
     async fn only_a_success_confirms_and_no_failure_repeats_what_the_server_says() {
         for (answer, counts) in [
             ("HTTP/1.1 200 OK\r\nContent-Length: 999999999999\r\n\r\n", None),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nOK", None),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 14\r\n\r\nOK (not found)", Some(true)),
             ("HTTP/1.1 404 no /s3cret\r\nContent-Length: 7\r\n\r\n/s3cret", Some(true)),
             ("HTTP/1.1 307 Elsewhere\r\nLocation: /s3cret/\r\n\r\n", Some(true)),
             ("HTTP/1.1 429 Slow down\r\n\r\n", Some(false)),
