@@ -27,7 +27,7 @@ volumes:
       backup:
         <<: *store
         dump: pg_dump -U postgres --clean --if-exists --create shop
-        load: psql -U postgres -q -v ON_ERROR_STOP=1
+        load: psql -U postgres -d template1 -q -v ON_ERROR_STOP=1
   mariadb:
     x-mesita:
       backup:
@@ -38,8 +38,15 @@ volumes:
     x-mesita:
       backup:
         <<: *store
-        before: redis-cli -e SAVE
-        verify_command: test "$$(redis-cli DBSIZE)" -gt 0
+        before: |
+          info() { redis-cli INFO persistence | grep -q "^$$1"; }
+          while info rdb_bgsave_in_progress:1; do sleep 1; done
+          redis-cli -e BGSAVE || info rdb_bgsave_in_progress:1 || exit
+          while info rdb_bgsave_in_progress:1; do sleep 1; done
+          info rdb_last_bgsave_status:ok
+        verify_command: |
+          while redis-cli DBSIZE 2>&1 | grep -q LOADING; do sleep 1; done
+          test "$$(redis-cli DBSIZE)" -gt 0
   sqlite:
     x-mesita:
       backup:
