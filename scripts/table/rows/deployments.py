@@ -10,7 +10,13 @@ from ..expect import eventually, expect_equal, expect_in
 from ..projects import CURL, Project
 from ..results import CheckFailed
 from ..row import Row
-from .services import NO_INGRESS_IN_TESTS, POSTGRES_SERVICE, build_image, psql, web_dockerfile
+from .services import (
+    NO_INGRESS_IN_TESTS,
+    POSTGRES_SERVICE,
+    build_image,
+    psql,
+    web_dockerfile,
+)
 
 # From docs/reference/conventions.md.
 EXIT_DEPLOYMENT_FAILED = 5
