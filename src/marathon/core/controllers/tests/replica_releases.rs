@@ -209,8 +209,92 @@ fn a_surplus_replica_that_is_down_goes_first_and_holds_up_no_update() {
     script.report_role(2, false, SECONDARY);
     let changed = ServiceDefinition { inputs: "another image".to_owned(), ..replicas(1).remove(0) };
     script.release(&deploy(&[changed]));
-    assert!(script.next_ends().starts_with(&["/shop/db-2".to_owned()]));
+    assert_eq!(script.take_kills(), NONE, "only one replica may be down");
+    let mut ended = script.next_ends();
+    ended.sort();
+    assert_eq!(ended, ["/shop/db-1", "/shop/db-2"]);
     assert_eq!(script.tasks_of("/shop/db-3").len(), 1);
+}
+
+#[test]
+fn the_next_replica_waits_for_one_that_is_slow_to_end() {
+    let mut script = Script::with_roles(&[PRIMARY, SECONDARY, SECONDARY]);
+    script.release(&deploy(&replicas(1)));
+    script.pass(100);
+    let mut killed = script.take_kills();
+    killed.dedup();
+    assert_eq!(killed, script.tasks_of("/shop/db-3"));
+    script.update(&killed[0], TaskKilled);
+    assert_eq!(script.next_ends(), ["/shop/db-2"]);
+}
+
+#[test]
+fn a_new_leader_ends_no_replica_before_it_knows_the_roles() {
+    let mut script = Script::with_roles(&[SECONDARY, SECONDARY, PRIMARY]);
+    script.release(&deploy(&replicas(1)));
+    script.new_term();
+    script.subscribe();
+    script.report_role(1, true, SECONDARY);
+    assert_eq!(script.next_ends(), NONE);
+    script.report_role(2, true, SECONDARY);
+    script.report_role(3, true, PRIMARY);
+    assert_eq!(script.next_ends(), ["/shop/db-2"]);
+}
+
+#[test]
+fn a_release_that_wants_the_replicas_again_keeps_those_that_still_run() {
+    let mut script = Script::with_roles(&[PRIMARY, SECONDARY, SECONDARY]);
+    let tasks = script.tasks();
+    let smaller = script.release(&deploy(&replicas(1))).release;
+    let again = script.release(&deploy(&replicas(3))).release;
+    assert_eq!(script.next_ends(), NONE);
+    assert_eq!(script.tasks(), tasks);
+    assert_eq!(
+        [smaller, again].map(|one| script.verdict(one)),
+        [Some(Verdict::Superseded), Some(Verdict::Succeeded)]
+    );
+}
+
+#[test]
+fn a_user_who_stops_the_primary_is_obeyed_at_once() {
+    let mut script = Script::with_roles(&[SECONDARY, SECONDARY, PRIMARY]);
+    let stop = Removal { services: Some(["db-3".to_owned()].into()), ..Removal::default() };
+    assert_eq!(script.release(&ProjectChange::Remove(stop)).warnings, NONE);
+    assert_eq!(script.take_kills(), script.tasks_of("/shop/db-3"));
+}
+
+#[test]
+fn a_longer_start_period_gives_the_election_more_time() {
+    let mut services = replicas(1);
+    services[0].app["healthChecks"][0]["gracePeriodSeconds"] = 200.into();
+    let mut script = Script::new();
+    script.release(&deploy(&services));
+    script.subscribe();
+    script.start_all();
+    script.report_role(1, true, SECONDARY);
+    script.pass(195);
+    assert_eq!(script.verdict(1), None);
+    script.pass(10);
+    script.assert_failed(1, "after 200 s");
+}
+
+#[test]
+fn a_monitored_release_without_a_primary_fails_within_its_timeout() {
+    let mut script = Script::new();
+    let services = replicas(1);
+    let apply = Apply {
+        services,
+        goal: Goal::Settled,
+        monitor_ms: Some(0),
+        timeout_seconds: Some(20),
+        ..Apply::default()
+    };
+    script.release(&ProjectChange::Apply(apply));
+    script.subscribe();
+    script.start_all();
+    script.report_role(1, true, SECONDARY);
+    script.pass(25);
+    script.assert_failed(1, "after 20 s, the check in x-mesita.primary succeeds in 0 replicas");
 }
 
 #[test]

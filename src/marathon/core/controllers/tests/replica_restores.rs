@@ -2,7 +2,7 @@
 
 use mesita_api::deploy_policy::DEPLOY_POLICY;
 use mesita_api::replicas::REPLICA;
-use mesita_api::transfers::{BackupFile, OperationRequest, TransferRequest};
+use mesita_api::transfers::{BackupFile, OperationRequest, Progress, TransferRequest};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError};
 use serde_json::{Value, json};
 
@@ -155,6 +155,50 @@ fn no_replica_starts_on_the_backup_if_another_cannot_mount_it() {
     assert_eq!((disks.phases(), disks.current_copies()), (vec![json!("failed"); 3], before));
     // The next launch undoes the mount.
     assert!(disks.nodes.script.core.records.volume("data-1").fence > 0);
+}
+
+#[test]
+fn a_replica_that_has_unpacked_the_archive_waits_for_a_slow_one_without_a_limit_of_its_own() {
+    let mut disks = with_backup(&replicas(3));
+    disks.nodes.begin(restore("/db", false)).expect("begun");
+    for bytes in 1..=3 {
+        let round = disks.run_without(|step| matches!(step, Step::Fetch { .. }));
+        disks.nodes.script.run_for(seconds(400));
+        let state = OrderState::Working(Progress { bytes, ..Progress::default() });
+        disks.nodes.script.handle(Input::OrderAnswered { round, state });
+    }
+    assert_eq!(disks.phases(), ["copying"; 3]);
+    disks.withheld = None;
+    disks.run(5);
+    assert_eq!(disks.phases(), ["starting"; 3]);
+}
+
+#[test]
+fn all_volumes_of_each_replica_go_back_together() {
+    let mut apps = replicas(3);
+    for (slot, app) in (1..).zip(&mut apps) {
+        let mounts = [&format!("data-{slot}:/data")[..], &format!("wal-{slot}:/wal")];
+        app["container"] = mounting("/any", &mounts)["container"].take();
+    }
+    let mut disks = with_backup(&apps);
+    disks.transfer(restore("/db", false));
+    let installed = disks.orders.iter().filter(|order| order.step == Step::Install);
+    let mut names =
+        Vec::from_iter(installed.flat_map(|order| &order.volumes).map(|volume| volume.name.as_str()));
+    names.sort_unstable();
+    assert_eq!(names, ["data-1", "data-2", "data-3", "wal-1", "wal-2", "wal-3"]);
+}
+
+#[test]
+fn the_choice_of_an_old_copy_warns_of_the_other_replicas() {
+    let mut disks = with_backup(&replicas(3));
+    disks.transfer(restore("/db", false));
+    (1..=3).for_each(|slot| disks.nodes.tell(slot, true, slot == 1));
+    disks.run(2);
+    let old = disks.nodes.script.core.records.volume("data-2").copies.remove(0);
+    let copy = old.id().expect("an id").to_owned();
+    let begun = disks.transfer(TransferRequest::UseCopy { volume: "data-2".to_owned(), copy, only: false });
+    assert!(begun["warnings"].to_string().contains("overwrites data-2 again"), "{begun}");
 }
 
 #[test]
