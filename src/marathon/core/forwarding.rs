@@ -4,8 +4,9 @@
 //! that way is faster, needs no root, and shows the address of the client. But then the old instance must end before its
 //! successor gets its address and its ports. So the proxy takes over
 //!
-//! - the names and the ports of a service with `order: start-first` or with several replicas, and
-//! - the names of a service without data and ports that has a route in the ingress.
+//! - the names and the ports of a service with `order: start-first` or with several replicas,
+//! - the names of a service without data and ports that has a route in the ingress, and
+//! - the ports of a service that expects the PROXY protocol.
 //!
 //! `interruptions` tells the user about the other services.
 
@@ -15,6 +16,7 @@ use mesita_api::forwarding::{Forwarding, ProxyAbility};
 use mesita_api::service_names::network_names;
 use mesita_api::task_labels::{NETWORKS, NetworkSettings, SERVICE, networks};
 use mesita_base::id::NodeId;
+use mesita_definitions::routes::RequestedRoutes;
 use mesita_definitions::{AppSpec, HostPort, Protocols};
 
 use super::service_names::MAX_COMPARED_AGENTS;
@@ -56,7 +58,8 @@ impl Services {
         let forwarded = self.neighbours(app.id()).filter(|other| self.forwards_names(other));
         Forwarding {
             own_names: self.forwards_names(app),
-            published_ports: self.shares_ports(app),
+            published_ports: self.shares_ports(app)
+                || expects_proxy_protocol(app) && self.can_forward_ports(app),
             other_services: forwarded
                 .filter_map(|other| other.definition.labels.get(SERVICE).cloned())
                 .collect(),
@@ -73,7 +76,11 @@ impl Services {
 
     /// Whether the instances of a service share its published ports on one machine, because the proxy listens there.
     pub fn shares_ports(&self, app: &AppSpec) -> bool {
-        if !app.asks_for_overlap() || !has_forwardable_ports(app) || self.offered_port(app).is_some() {
+        app.asks_for_overlap() && self.can_forward_ports(app)
+    }
+
+    fn can_forward_ports(&self, app: &AppSpec) -> bool {
+        if !has_forwardable_ports(app) || self.offered_port(app).is_some() {
             return false;
         }
         match self.proxy_ability() {
@@ -114,6 +121,12 @@ impl Services {
         }
         Some(DirectAddress::NoProxy)
     }
+}
+
+/// Whether connections to a service begin with a header that only the proxy sends.
+fn expects_proxy_protocol(app: &AppSpec) -> bool {
+    app.is_service()
+        && RequestedRoutes::of(app).backends.iter().any(|backend| backend.proxy_protocol.is_some())
 }
 
 /// Whether a service has fixed ports, and the proxy can listen on all of them in the place of the engine.

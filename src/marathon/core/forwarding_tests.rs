@@ -169,7 +169,8 @@ fn a_shared_port_is_not_shared_with_another_service() {
 fn tasks_say_what_the_proxy_forwards_and_the_way_to_a_database_stays_direct() {
     let mut nodes = node(ProxyAbility::Full, &[service("cache", &[])]);
     let web = with_port(service("web", &[START_FIRST]), 8080, "tcp");
-    nodes.script.put(&[web, with_volume(service("db", &[]))]);
+    let mail = with_port(service("mail", &[("HAPROXY_0_PROXY_PROTOCOL", "v2")]), 2525, "tcp");
+    nodes.script.put(&[web, mail, with_volume(service("db", &[]))]);
     nodes.script.offer("a");
     nodes.script.commit();
     let accepts = nodes.script.take_calls(call::Type::Accept).into_iter().filter_map(|call| call.accept);
@@ -178,7 +179,8 @@ fn tasks_say_what_the_proxy_forwards_and_the_way_to_a_database_stays_direct() {
     let asked: Vec<Forwarding> = tasks.iter().map(|task| Forwarding::of(task).expect("a label")).collect();
     let of_db = Forwarding { other_services: ["web".to_owned()].into(), ..Forwarding::default() };
     let of_web = Forwarding { own_names: true, published_ports: true, ..Forwarding::default() };
-    assert_eq!(asked, [of_db, of_web]);
+    let of_mail = Forwarding { published_ports: true, ..of_db.clone() };
+    assert_eq!(asked, [of_db, of_mail, of_web]);
 }
 
 #[test]
