@@ -3,21 +3,26 @@
 //! Entries come in the order of a walk, and each must be in a directory that an earlier one has named. So no path leads through
 //! a link, whatever the sender says. The caller must keep other writers out of the directory.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{File, Permissions};
 use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{
-    FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown, lchown, symlink,
-};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use mesita_api::volume_orders::TransferError;
 use mesita_os::{disk, files};
-use nix::sys::stat::{Mode, SFlag, mknod};
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
+use nix::sys::stat::{SFlag, mknod};
+use rustix::fs::{
+    AtFlags, CWD, FileType, Mode, OFlags, Stat, Timespec, Timestamps, UTIME_OMIT, XattrFlags, chmodat,
+    linkat, mkdirat, openat, renameat, statat, symlinkat, utimensat,
+};
+use rustix::io::Errno;
 
 use crate::blocks::{PAGE_BYTES, block_length, is_zero};
-use crate::entry::{Entry, FileKind, attributes_of, below};
+use crate::directories::{open_below, open_directory, remove_at};
+use crate::entry::{Entry, FileKind, attributes_of, below, name_of, parent_of};
+use crate::walk::number;
 use crate::write_back::WriteBack;
 use crate::{Result, failed};
 
@@ -55,6 +60,8 @@ pub(crate) struct Applier {
     root: PathBuf,
     /// The directories from the root down. They get their metadata last, because their content changes it.
     directories: Vec<Entry>,
+    /// The last of them.
+    current: Option<File>,
     file: Option<OpenFile>,
     space: SpaceGuard,
     write_back: WriteBack,
@@ -73,6 +80,7 @@ impl Applier {
         Self {
             root: root.to_owned(),
             directories: Vec::new(),
+            current: None,
             file: None,
             space: SpaceGuard::default(),
             write_back: WriteBack::new(root),
@@ -81,60 +89,102 @@ impl Applier {
 
     /// Creates a file, or prepares its change. One of another kind must have been removed.
     pub(crate) fn put(&mut self, entry: Entry) -> Result<()> {
-        let path =
-            match self.directories.is_empty() && entry.path.is_empty() && entry.kind() == FileKind::Directory
-            {
-                true => self.root.clone(),
-                false => self.enter(&entry.path)?,
-            };
+        let is_root =
+            self.directories.is_empty() && entry.path.is_empty() && entry.kind() == FileKind::Directory;
+        if !is_root {
+            self.enter(&entry.path)?;
+        }
         self.space.take(&self.root, PAGE_BYTES)?;
-        self.create(&path, entry).map_err(|error| failed("write", &path, error))
+        let path = below(&self.root, &entry.path);
+        self.create(entry).map_err(|error| failed("write", &path, error))
     }
 
-    fn create(&mut self, path: &Path, entry: Entry) -> io::Result<()> {
+    /// The directory of the next entry. The root is reached by its whole path.
+    fn parent(&self) -> BorrowedFd<'_> {
+        self.current.as_ref().map_or(CWD, |current| current.as_fd())
+    }
+
+    fn create(&mut self, entry: Entry) -> io::Result<()> {
+        let parent = self.parent();
+        let name =
+            if entry.path.is_empty() { self.root.as_os_str().as_bytes() } else { name_of(&entry.path) };
         match entry.kind() {
             FileKind::Directory => {
-                match fs::create_dir(path) {
-                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                        make_writable(path, true).map(drop)?
-                    }
+                match mkdirat(parent, name, mode_of(0o777)) {
+                    Err(Errno::EXIST) => make_writable(parent, name, FileType::Directory).map(drop)?,
                     created => created?,
                 }
+                self.current = Some(open_directory(parent, name)?);
                 self.directories.push(entry);
             }
             FileKind::Regular => {
                 // Most files keep this mode, which saves a call. No other user reaches the directory.
-                let mode = entry.mode & 0o777 | 0o600;
-                let (file, was_empty) =
-                    match OpenOptions::new().write(true).create_new(true).mode(mode).open(path) {
-                        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                            let was_empty = make_writable(path, false)?.len() == 0;
-                            (OpenOptions::new().write(true).open(path)?, was_empty)
-                        }
-                        created => (created?, true),
-                    };
-                self.file = Some(OpenFile { entry, file, was_empty });
+                let mode = mode_of(entry.mode & 0o777 | 0o600);
+                let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+                let mut was_empty = true;
+                let file = match openat(parent, name, flags | OFlags::CREATE | OFlags::EXCL, mode) {
+                    Err(Errno::EXIST) => {
+                        was_empty = make_writable(parent, name, FileType::RegularFile)?.st_size == 0;
+                        openat(parent, name, flags, Mode::empty())?
+                    }
+                    created => created?,
+                };
+                self.file = Some(OpenFile { entry, file: file.into(), was_empty });
             }
-            FileKind::HardLink => self.link(path, &entry.target)?,
-            _ => create_special(path, &entry)?,
+            FileKind::HardLink => self.link(name, &entry.target)?,
+            _ => self.create_special(name, &entry)?,
         }
         Ok(())
     }
 
-    fn link(&self, path: &Path, first: &[u8]) -> io::Result<()> {
-        let source = below(&self.root, first);
-        let status = fs::symlink_metadata(&source)?;
-        if !is_relative(first)
-            || !status.is_file()
-            || source.canonicalize()? != below(&self.root.canonicalize()?, first)
-        {
+    fn link(&self, name: &[u8], first: &[u8]) -> io::Result<()> {
+        if !is_relative(first) {
             return Err(io::Error::other("it is a hard link to something outside of the volume"));
         }
-        if fs::symlink_metadata(path).is_ok_and(|own| own.ino() == status.ino()) {
+        let source = open_below(&self.root, parent_of(first))?;
+        let status = statat(&source, name_of(first), AtFlags::SYMLINK_NOFOLLOW)?;
+        if FileType::from_raw_mode(status.st_mode) != FileType::RegularFile {
+            return Err(io::Error::other("it is a hard link to something that is not a regular file"));
+        }
+        let parent = self.parent();
+        if statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|own| own.st_ino == status.st_ino) {
             return Ok(());
         }
-        remove_tree(path)?;
-        fs::hard_link(source, path)
+        remove_at(parent, name)?;
+        Ok(linkat(&source, name_of(first), parent, name, AtFlags::empty())?)
+    }
+
+    /// Creates a symbolic link, a named pipe or a device anew.
+    fn create_special(&self, name: &[u8], entry: &Entry) -> io::Result<()> {
+        let parent = self.parent();
+        remove_at(parent, name)?;
+        match entry.kind() {
+            FileKind::Fifo => self.create_node(entry, SFlag::S_IFIFO)?,
+            FileKind::CharacterDevice => self.create_node(entry, SFlag::S_IFCHR)?,
+            FileKind::BlockDevice => self.create_node(entry, SFlag::S_IFBLK)?,
+            _ => symlinkat(&entry.target, parent, name)?,
+        }
+        let no_follow = nix::fcntl::AtFlags::AT_SYMLINK_NOFOLLOW;
+        nix::unistd::fchownat(parent, name, Some(entry.uid.into()), Some(entry.gid.into()), no_follow)?;
+        if entry.kind() != FileKind::Symlink {
+            chmodat(parent, name, mode_of(entry.mode), AtFlags::empty())?;
+        }
+        Ok(utimensat(parent, name, &times(entry), AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+
+    fn create_node(&self, entry: &Entry, kind: SFlag) -> io::Result<()> {
+        let device = i128::from(entry.device).try_into().map_err(io::Error::other)?;
+        let mode = nix::sys::stat::Mode::empty();
+        match mknod(&below(&self.root, &entry.path), kind, mode, device) {
+            // Not every system has `mknodat`.
+            Err(nix::errno::Errno::ENAMETOOLONG) => {
+                let draft = self.root.join(format!(".mesita-{:032x}", rand::random::<u128>()));
+                mknod(&draft, kind, mode, device)?;
+                renameat(CWD, &draft, self.parent(), name_of(&entry.path))?;
+            }
+            created => created?,
+        }
+        Ok(())
     }
 
     /// Writes a block of the last file.
@@ -165,8 +215,9 @@ impl Applier {
     }
 
     pub(crate) fn remove(&mut self, path: &[u8]) -> Result<()> {
-        let path = self.enter(path)?;
-        remove_tree(&path).map_err(|error| failed("remove", &path, error))
+        self.enter(path)?;
+        remove_at(self.parent(), name_of(path))
+            .map_err(|error| failed("remove", &below(&self.root, path), error))
     }
 
     /// Completes the open entries, and begins the last sync.
@@ -176,16 +227,15 @@ impl Applier {
     }
 
     /// Completes the entries that a path is not in, and checks that its parent is open.
-    fn enter(&mut self, path: &[u8]) -> Result<PathBuf> {
-        let parent = &path[..path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)];
-        self.leave(Some(parent))?;
+    fn enter(&mut self, path: &[u8]) -> Result<()> {
+        self.leave(Some(parent_of(path)))?;
         if self.directories.is_empty() || !is_relative(path) {
             let path = String::from_utf8_lossy(path);
             return Err(TransferError::lasting(format!(
                 "the path {path:?} is in no directory of the volume"
             )));
         }
-        Ok(below(&self.root, path))
+        Ok(())
     }
 
     fn leave(&mut self, until: Option<&[u8]>) -> Result<()> {
@@ -194,12 +244,24 @@ impl Applier {
                 .map_err(|error| failed("set up", &below(&self.root, &entry.path), error))?;
         }
         while let Some(entry) = self.directories.pop_if(|open| Some(open.path.as_slice()) != until) {
-            let path = below(&self.root, &entry.path);
-            let set = File::open(&path).and_then(|directory| set_metadata(&directory, &entry));
-            set.map_err(|error| failed("set up", &path, error))?;
+            self.close_directory(&entry)
+                .map_err(|error| failed("set up", &below(&self.root, &entry.path), error))?;
         }
         Ok(())
     }
+
+    /// Goes up first, because the directory's own mode may forbid that.
+    fn close_directory(&mut self, entry: &Entry) -> io::Result<()> {
+        let directory = self.current.take().ok_or(io::ErrorKind::NotFound)?;
+        if !self.directories.is_empty() {
+            self.current = Some(open_directory(&directory, b"..")?);
+        }
+        set_metadata(&directory, entry)
+    }
+}
+
+fn mode_of(bits: u32) -> Mode {
+    Mode::from_raw_mode(number(bits))
 }
 
 fn is_relative(path: &[u8]) -> bool {
@@ -207,13 +269,15 @@ fn is_relative(path: &[u8]) -> bool {
 }
 
 /// Checks the kind of an existing file, and lets a node that is not root change it.
-fn make_writable(path: &Path, is_directory: bool) -> io::Result<fs::Metadata> {
-    let (status, needed) = (fs::symlink_metadata(path)?, if is_directory { 0o700 } else { 0o600 });
-    if !(if is_directory { status.is_dir() } else { status.is_file() }) {
+fn make_writable(parent: BorrowedFd<'_>, name: &[u8], kind: FileType) -> io::Result<Stat> {
+    let status = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    if FileType::from_raw_mode(status.st_mode) != kind {
         return Err(io::ErrorKind::AlreadyExists.into());
     }
-    if status.mode() & needed != needed {
-        fs::set_permissions(path, Permissions::from_mode(status.mode() | needed))?;
+    let mode = Mode::from_raw_mode(status.st_mode);
+    let needed = mode_of(if kind == FileType::Directory { 0o700 } else { 0o600 });
+    if !mode.contains(needed) {
+        chmodat(parent, name, mode | needed, AtFlags::empty())?;
     }
     Ok(status)
 }
@@ -253,43 +317,5 @@ fn times(entry: &Entry) -> Timestamps {
     Timestamps {
         last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
         last_modification: Timespec { tv_sec: entry.modified_seconds, tv_nsec: entry.modified_nanos },
-    }
-}
-
-/// Creates a symbolic link, a named pipe or a device anew.
-fn create_special(path: &Path, entry: &Entry) -> io::Result<()> {
-    remove_tree(path)?;
-    let kind = match entry.kind() {
-        FileKind::Fifo => Some(SFlag::S_IFIFO),
-        FileKind::CharacterDevice => Some(SFlag::S_IFCHR),
-        FileKind::BlockDevice => Some(SFlag::S_IFBLK),
-        _ => None,
-    };
-    match kind {
-        Some(kind) => {
-            mknod(path, kind, Mode::empty(), i128::from(entry.device).try_into().map_err(io::Error::other)?)?
-        }
-        None => symlink(std::ffi::OsStr::from_bytes(&entry.target), path)?,
-    }
-    lchown(path, Some(entry.uid), Some(entry.gid))?;
-    if kind.is_some() {
-        fs::set_permissions(path, Permissions::from_mode(entry.mode))?;
-    }
-    Ok(rustix::fs::utimensat(CWD, path, &times(entry), AtFlags::SYMLINK_NOFOLLOW)?)
-}
-
-/// Removes a file, or a directory with all in it, even if that is read-only. A missing one is no error.
-///
-/// # Errors
-/// The system refuses.
-pub fn remove_tree(path: &Path) -> io::Result<()> {
-    match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Ok(status) if status.is_dir() => fs::remove_dir_all(path).or_else(|_| {
-            make_writable(path, true)?;
-            fs::read_dir(path)?.try_for_each(|entry| remove_tree(&entry?.path()))?;
-            fs::remove_dir(path)
-        }),
-        _ => fs::remove_file(path),
     }
 }

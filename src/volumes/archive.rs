@@ -3,9 +3,7 @@
 //! Its first member is a [`Manifest`], and each volume is a directory with its name. Extended attributes and exact times are
 //! in pax headers, and holes in the sparse format of GNU. One more block after the end has the SHA-256 of all before it.
 
-use std::ffi::OsStr;
 use std::io::{self, BufRead as _, Read, Write};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -21,6 +19,7 @@ use crate::apply::Applier;
 use crate::blocks::{BLOCK_BYTES, block_length};
 use crate::entry::{Attribute, Entry, FileKind, below};
 use crate::read_ahead::ReadAhead;
+use crate::tar_reader::{Member, TAR_BLOCK_BYTES, TarReader};
 use crate::walk::WalkedFile;
 use crate::{ProgressMeter, Result, failed, measure};
 
@@ -30,7 +29,6 @@ const FORMAT: u32 = 1;
 /// The version of an archive whose volume has a dump instead of its files. A program that knows no dumps must refuse it.
 pub(crate) const DUMP_FORMAT: u32 = 2;
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
-const TAR_BLOCK_BYTES: usize = 512;
 /// The pax keys of extended attributes: that of GNU tar, and that of libarchive, which can hold any name and value.
 const PLAIN_ATTRIBUTE: &str = "SCHILY.xattr.";
 const ENCODED_ATTRIBUTE: &str = "LIBARCHIVE.xattr.";
@@ -189,10 +187,20 @@ fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: WalkedFi
         (None, FileKind::HardLink) => builder.append_link(&mut header, path, below(volume, &entry.target)),
         // The literal form keeps the text as it is, but has room for only 100 bytes.
         (None, FileKind::Symlink) if header.set_link_name_literal(&entry.target).is_err() => {
-            builder.append_link(&mut header, path, OsStr::from_bytes(&entry.target))
+            append_long_target(builder, &entry.target)?;
+            builder.append_data(&mut header, path, io::empty())
         }
         (None, _) => builder.append_data(&mut header, path, io::empty()),
     }
+}
+
+/// Writes the text of the next member's link. The crate `tar` would first try to shorten it, by dropping `/.` and double slashes.
+fn append_long_target(builder: &mut tar::Builder<impl Write>, target: &[u8]) -> io::Result<()> {
+    let text = [target, b"\0"].concat();
+    let mut header = header_of(&Entry::default())?;
+    header.set_entry_type(EntryType::GNULongLink);
+    header.set_size(text.len() as u64);
+    builder.append_data(&mut header, "@LongLink", text.as_slice())
 }
 
 /// Reads a whole archive and checks it. Unpacks the volumes with these names into their empty directories; after an error,
@@ -203,6 +211,9 @@ fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: WalkedFi
 pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMeter) -> Result<Manifest> {
     let mut source = DigestedStream::new(io::BufReader::with_capacity(BLOCK_BYTES, from), meter);
     let start = source.inner.fill_buf().map_err(|error| failed("read", Path::new("the backup"), error))?;
+    if start.is_empty() {
+        return Err(damaged("it is empty"));
+    }
     if start.starts_with(crate::encryption::MAGIC) {
         return Err(TransferError::lasting(format!(
             "the backup is encrypted, so its name must end with {ENCRYPTED_SUFFIX}; rename it"
@@ -225,11 +236,9 @@ pub(crate) fn damaged(problem: impl std::fmt::Display) -> TransferError {
 }
 
 fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMeter) -> Result<Manifest> {
-    let mut archive = tar::Archive::new(from);
-    let mut members = archive.entries().map_err(damaged)?;
-    let first =
-        members.next().ok_or_else(|| damaged("it is empty"))?.map_err(|_| damaged("it is no tar archive"))?;
-    let manifest: Manifest = serde_json::from_reader(first.take(MAX_MANIFEST_BYTES))
+    let mut archive = TarReader::new(from);
+    archive.next_member().map_err(|_| damaged("it is no tar archive"))?;
+    let manifest: Manifest = serde_json::from_reader(archive.by_ref().take(MAX_MANIFEST_BYTES))
         .map_err(|_| damaged(format!("it has no {MANIFEST}")))?;
     if ![FORMAT, DUMP_FORMAT].contains(&manifest.format) {
         let format = manifest.format;
@@ -248,17 +257,16 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
         appliers.push((source, Applier::new(root)));
     }
     let mut buffer = vec![0; BLOCK_BYTES];
-    for member in members {
-        let mut member = member.map_err(damaged)?;
-        let (volume, entry) = entry_of(&mut member).map_err(damaged)?;
+    while let Some(member) = archive.next_member().map_err(damaged)? {
+        let (volume, entry) = entry_of(&member).map_err(damaged)?;
         let Some((_, applier)) = appliers.iter_mut().find(|(name, _)| *name == volume) else { continue };
-        let size = entry.size;
         applier.put(entry)?;
-        for offset in (0..size).step_by(BLOCK_BYTES) {
-            let block = &mut buffer[..block_length(size, offset)];
-            member.read_exact(block).map_err(damaged)?;
-            meter.advance(0)?;
-            applier.write(offset, block)?;
+        for extent in member.extents {
+            for offset in extent.clone().step_by(BLOCK_BYTES) {
+                let block = &mut buffer[..block_length(extent.end, offset)];
+                archive.read_exact(block).map_err(damaged)?;
+                applier.write(offset, block)?;
+            }
         }
     }
     appliers.into_iter().try_for_each(|(_, applier)| applier.finish()?.wait())?;
@@ -312,17 +320,18 @@ fn in_volume(path: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
 }
 
-fn entry_of(member: &mut tar::Entry<'_, impl Read>) -> io::Result<(Vec<u8>, Entry)> {
-    let (header, (volume, path)) = (member.header(), in_volume(&member.path_bytes()));
+fn entry_of(member: &Member) -> io::Result<(Vec<u8>, Entry)> {
+    let header = &member.header;
+    let (volume, path) = in_volume(&member.path);
     let known = KINDS.iter().find(|(_, kind)| *kind == header.entry_type());
     let (kind, _) = *known.ok_or_else(|| io::Error::other("a member has an unknown type"))?;
-    let target = member.link_name_bytes().unwrap_or_default();
+    let target = &member.link_target;
     let id = |number: u64| u32::try_from(number).map_err(io::Error::other);
     let mut entry = Entry {
         path,
         kind: kind.into(),
         size: if kind == FileKind::Regular { member.size() } else { 0 },
-        target: if kind == FileKind::HardLink { in_volume(&target).1 } else { target.into_owned() },
+        target: if kind == FileKind::HardLink { in_volume(target).1 } else { target.clone() },
         mode: header.mode()? & 0o7777,
         uid: id(header.uid()?)?,
         gid: id(header.gid()?)?,
@@ -334,7 +343,7 @@ fn entry_of(member: &mut tar::Entry<'_, impl Read>) -> io::Result<(Vec<u8>, Entr
             rustix::fs::makedev(header.device_major()?.unwrap_or(0), header.device_minor()?.unwrap_or(0));
         entry.device = i128::from(device).try_into().map_err(io::Error::other)?;
     }
-    for extension in member.pax_extensions()?.into_iter().flatten() {
+    for extension in tar::PaxExtensions::new(&member.pax_records) {
         let extension = extension?;
         let (key, value) = (extension.key_bytes(), extension.value_bytes());
         if let Some(name) = key.strip_prefix(PLAIN_ATTRIBUTE.as_bytes()) {

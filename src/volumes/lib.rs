@@ -14,13 +14,15 @@
 //! A backup does the same on one machine, and [`archive::write`] turns that snapshot into a tar archive for [`files`] or [`s3`].
 //! [`encryption`] compresses and encrypts it on the way.
 //!
-//! Memory does not grow with the data. It holds the names in the open directories, and the paths of files with several links.
+//! Memory does not grow with the data. It holds the names in the open directories, the paths of files with several links,
+//! and the extents of one sparse file.
 
 mod apply;
 pub mod archive;
 mod blocks;
 pub mod cluster_archive;
 mod copy_files;
+mod directories;
 pub mod encryption;
 mod entry;
 mod error;
@@ -33,13 +35,14 @@ mod receive;
 mod records;
 pub mod s3;
 mod send;
+mod tar_reader;
 #[cfg(test)]
 mod tests;
 mod walk;
 pub mod worker;
 mod write_back;
 
-pub use apply::remove_tree;
+pub use directories::remove_tree;
 pub use error::{Result, blocking, failed};
 pub use meter::ProgressMeter;
 pub use place::{Place, Staging};

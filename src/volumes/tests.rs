@@ -1,5 +1,7 @@
 //! Copies real directories through a link, and compares them with tools that share no code with the copy.
 
+mod extreme_files;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt as _;

@@ -12,14 +12,17 @@ use std::{io, vec};
 use mesita_api::volume_orders::DataSize;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
 
-use crate::entry::{Entry, FileKind, attributes_of, below};
+use crate::directories::{names_in, open_below};
+use crate::entry::{Entry, FileKind, attributes_of, below, name_of};
 use crate::{ProgressMeter, Result, failed};
 
 /// A file that has changed within this time is likely to change again before a service stops.
 const ACTIVE_PERIOD: Duration = Duration::from_secs(60);
+/// Most directories that a walk keeps open. In a deeper tree, it opens the upper ones again when it returns to them.
+const MAX_OPEN_DIRECTORIES: usize = 32;
 
 /// A time of the file system's clock, in seconds since 1970 and nanoseconds.
 pub(crate) type InodeTime = (i64, i64);
@@ -38,10 +41,17 @@ pub(crate) struct WalkedFile {
 pub(crate) struct Walk {
     root: PathBuf,
     has_begun: bool,
-    /// The directories from the root down: each with its path and its remaining names.
-    open: Vec<(File, Vec<u8>, vec::IntoIter<Vec<u8>>)>,
+    /// The directories from the root down.
+    open: Vec<WalkedDirectory>,
     /// The first path of each file with several links, by device and inode.
     linked: BTreeMap<(u64, u64), Vec<u8>>,
+}
+
+struct WalkedDirectory {
+    /// `None` while the walk is far below it.
+    file: Option<File>,
+    path: Vec<u8>,
+    remaining_names: vec::IntoIter<Vec<u8>>,
 }
 
 impl Walk {
@@ -65,8 +75,8 @@ impl Walk {
             return Some(Vec::new());
         }
         loop {
-            let (_, parent, names) = self.open.last_mut()?;
-            match names.next() {
+            let WalkedDirectory { path: parent, remaining_names, .. } = self.open.last_mut()?;
+            match remaining_names.next() {
                 Some(name) if parent.is_empty() => return Some(name),
                 Some(name) => return Some([parent.as_slice(), b"/", &name].concat()),
                 None => self.open.pop(),
@@ -85,9 +95,12 @@ impl Walk {
             return root.map_err(|error| failed("read", &self.root, error));
         }
         match self.describe_child(&path, opens) {
-            // The service has just removed it, or replaced it by a link or a socket.
+            // The service has just removed it, or replaced it or its directory by another kind of file.
             Err(error)
-                if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::LOOP | Errno::NXIO)) =>
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::NOENT | Errno::LOOP | Errno::NXIO | Errno::NOTDIR)
+                ) =>
             {
                 Ok(None)
             }
@@ -100,8 +113,12 @@ impl Walk {
         path: &[u8],
         opens: &dyn Fn(&WalkedFile) -> bool,
     ) -> io::Result<Option<WalkedFile>> {
-        let Some((parent, ..)) = self.open.last() else { return Ok(None) };
-        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or(path);
+        let Some(directory) = self.open.last_mut() else { return Ok(None) };
+        let parent: &File = match &mut directory.file {
+            Some(file) => file,
+            closed => closed.insert(open_below(&self.root, &directory.path)?),
+        };
+        let name = name_of(path);
         let status = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let Some(mut found) = WalkedFile::of_status(path.to_vec(), &status) else { return Ok(None) };
         match found.entry.kind() {
@@ -133,8 +150,12 @@ impl Walk {
         found.entry.attributes = attributes_of(&file)?;
         match found.entry.kind() {
             FileKind::Directory => {
-                let names = names_in(&file)?.into_iter();
-                self.open.push((file, found.entry.path.clone(), names));
+                let remaining_names = names_in(&file)?.into_iter();
+                let path = found.entry.path.clone();
+                self.open.push(WalkedDirectory { file: Some(file), path, remaining_names });
+                if let Some(far_above) = self.open.iter_mut().nth_back(MAX_OPEN_DIRECTORIES) {
+                    far_above.file = None;
+                }
                 Ok(Some(found))
             }
             FileKind::Regular => {
@@ -204,18 +225,8 @@ fn inode(status: &Stat) -> (u64, u64) {
 }
 
 /// Converts a field of a status, whose type differs between systems.
-fn number<T: TryFrom<i128> + Default>(field: impl Into<i128>) -> T {
+pub(crate) fn number<T: TryFrom<i128> + Default>(field: impl Into<i128>) -> T {
     T::try_from(field.into()).unwrap_or_default()
-}
-
-fn names_in(directory: &File) -> io::Result<Vec<Vec<u8>>> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(directory)? {
-        let name = entry?.file_name().to_bytes().to_vec();
-        names.extend((name != b"." && name != b"..").then_some(name));
-    }
-    names.sort_unstable();
-    Ok(names)
 }
 
 /// The time `ago` before now, in seconds since 1970.
