@@ -42,6 +42,9 @@ class ScriptedProject(Project):
                 )
         return Output(line, 0, "", "")
 
+    def spawn(self, line):
+        return SimpleNamespace(finish=lambda: self.attempt(line))
+
     def run_on_host(self, host, line):
         return self.attempt(f"on {host}: {line}")
 
@@ -108,7 +111,8 @@ ROLLBACK = {
 }
 PLACEMENT = {"on two.*=db": "a", "=logs": "a", "on (one|two).*=web": "a", "on three.*=web": "a b"}
 RESTORE = {
-    "LLEN": ["2", "1"],
+    # Before and after the backup, and before and after the restore.
+    "LLEN": ["10", "20", "21", "15"],
     "/proc/1/stat": "100",
     "volume backups": {"backups": [{"verified": "now"}]},
 }
@@ -193,6 +197,13 @@ def test_one_node_must_refuse_the_placement_for_its_rule(check, answer):
         check("guides/placement", Setting.ONE_NODE, {"mesita deploy": answer})
 
 
+def test_the_recipe_for_postgresql_also_dumps_the_default_database(check):
+    answers = RESTORE | {"SELECT count": RESTORE["LLEN"] * 2}
+    project = check("guides/backups#databases/1", Setting.ONE_NODE, answers)
+    text = (project.folder / "compose.yaml").read_text()
+    assert re.findall(r"dump: pg_dump .* (\w+)\n", text) == ["postgres", "shop"]
+
+
 def test_a_recipe_is_declared_as_the_guide_has_it(check):
     project = check("guides/backups#databases/3", Setting.ONE_NODE, RESTORE)
     assert "\n        # Redis" in (project.folder / "compose.yaml").read_text()
@@ -201,8 +212,11 @@ def test_a_recipe_is_declared_as_the_guide_has_it(check):
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"LLEN": "2"}, "the rows after the restore"),
-        ({"LLEN": ["2", "0"]}, "the rows after the restore"),
+        ({"LLEN": ["10", "20", "21"]}, "expected 10 to 20, found 21"),
+        ({"LLEN": ["10", "20", "21", "9"]}, "expected 10 to 20, found 9"),
+        ({"LLEN": "0"}, "has written 0 of 5 rows"),
+        ({"LLEN": "10"}, "has written 10 of 11 rows"),
+        ({"until": failed("connection reset")}, "connection reset"),
         ({"/proc/1/stat": ["100", "200"]}, "the start of the database"),
         ({"volume backups": {"backups": [{"verified": None}]}}, "verified"),
     ],
