@@ -15,7 +15,7 @@ use mesita_base::time::Clock as _;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
 
-use crate::directories::{names_in, open_below};
+use crate::directories::{names_in, open_below, open_directory};
 use crate::entry::{Entry, FileKind, attributes_of, below, name_of};
 use crate::{ProgressMeter, Result, failed};
 
@@ -50,6 +50,7 @@ pub(crate) struct Walk {
 struct WalkedDirectory {
     /// `None` while the walk is far below it.
     file: Option<File>,
+    inode: (u64, u64),
     path: Vec<u8>,
     remaining_names: vec::IntoIter<Vec<u8>>,
 }
@@ -79,8 +80,20 @@ impl Walk {
             match remaining_names.next() {
                 Some(name) if parent.is_empty() => return Some(name),
                 Some(name) => return Some([parent.as_slice(), b"/", &name].concat()),
-                None => self.open.pop(),
-            };
+                None => self.leave_directory(),
+            }
+        }
+    }
+
+    /// Goes up. If `..` no longer leads to a parent that was closed, [`Self::describe_child`] looks for it from the root, and
+    /// reports the errors.
+    fn leave_directory(&mut self) {
+        let Some(WalkedDirectory { file: Some(left), .. }) = self.open.pop() else { return };
+        let Some(parent @ WalkedDirectory { file: None, .. }) = self.open.last_mut() else { return };
+        if let Ok(above) = open_directory(&left, b"..")
+            && fstat(&above).is_ok_and(|status| inode(&status) == parent.inode)
+        {
+            parent.file = Some(above);
         }
     }
 
@@ -152,7 +165,12 @@ impl Walk {
             FileKind::Directory => {
                 let remaining_names = names_in(&file)?.into_iter();
                 let path = found.entry.path.clone();
-                self.open.push(WalkedDirectory { file: Some(file), path, remaining_names });
+                self.open.push(WalkedDirectory {
+                    file: Some(file),
+                    inode: inode(&status),
+                    path,
+                    remaining_names,
+                });
                 if let Some(far_above) = self.open.iter_mut().nth_back(MAX_OPEN_DIRECTORIES) {
                     far_above.file = None;
                 }

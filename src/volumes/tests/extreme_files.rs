@@ -83,6 +83,8 @@ fn a_walk_does_not_return_through_a_directory_that_has_become_a_link() {
     paths.nth(LEVELS + 1).expect("the deepest directory");
 
     let outside = machines.folder.path().join("outside");
+    fs::write(machines.folder.path().join("later"), "").expect("written");
+    fs::rename(top.join("d"), machines.folder.path().join("d")).expect("moved");
     fs::rename(&top, &outside).expect("moved");
     symlink(&outside, &top).expect("linked");
     assert_eq!(paths.collect::<Vec<_>>(), [b"very last"]);
