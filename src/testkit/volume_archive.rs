@@ -17,7 +17,7 @@ use futures_util::future::try_join_all;
 use mesita_agent::containerizer::RunningTask as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
-use mesita_docker::engine::{ReadContainers as _, is_absent};
+use mesita_docker::engine::{ReadContainers as _, is_absent, whole_archive};
 use mesita_project::containers::copy::read_archive;
 use mesita_project::containers::{ContainerChange, ProjectContainers, engine_error};
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ pub(super) async fn restore(
         return Ok(());
     }
     let helper = engine.enter(&create_helper(engine, volumes, image).await?);
-    let archive = read_archive(file, CHUNK_BYTES);
+    let archive = whole_archive(read_archive(file, CHUNK_BYTES));
     let written = helper.write_files("/", archive).await.map_err(ProjectError::of_request);
     written.and(remove_helpers(engine).await)
 }

@@ -37,7 +37,7 @@ fn binary_file(path: &Path, length: usize) -> Vec<u8> {
     bytes
 }
 
-fn cli(master: &str, arguments: &[&str]) -> Command {
+pub(crate) fn cli(master: &str, arguments: &[&str]) -> Command {
     let mut command = program();
     command.args(arguments).env("MESITA_ADDR", master).stdin(Stdio::null());
     command
@@ -57,21 +57,21 @@ fn deploy(master: &str, mut app: Value, image: Option<&Image>) {
 }
 
 /// A command whose output the test reads when it wants. Dropping it ends the command.
-struct Reader(Child);
+pub(crate) struct Reader(pub(crate) Child);
 
 impl Reader {
-    fn start(command: &mut Command) -> Self {
+    pub(crate) fn start(command: &mut Command) -> Self {
         Self(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts"))
     }
 
-    fn read(&mut self, length: usize) -> Vec<u8> {
+    pub(crate) fn read(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = vec![0; length];
         self.0.stdout.as_mut().expect("piped").read_exact(&mut bytes).expect("output");
         bytes
     }
 
     /// Reads the rest. Stderr must fit into its pipe.
-    fn finish(mut self) -> Output {
+    pub(crate) fn finish(mut self) -> Output {
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         if let Some(mut pipe) = self.0.stdout.take() {
             pipe.read_to_end(&mut stdout).expect("readable");

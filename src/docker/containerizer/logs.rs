@@ -20,6 +20,7 @@ pub(super) mod earlier_runs;
 pub(super) mod read_ahead;
 mod reading;
 mod spool;
+mod stalls;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -21,7 +21,9 @@ use super::commands::{ContainerCommands, DETACH_KEYS};
 use super::container_plan::name_of;
 use super::main_process::{self, AttachRequest};
 use super::{claims, labels};
-use crate::engine::{Engine, EngineError, ReadContainers as _, explain, if_present, is_absent};
+use crate::engine::{
+    Engine, EngineError, ReadContainers as _, explain, if_present, is_absent, whole_archive,
+};
 
 /// How long the engine may take to copy the files of one `mesita cp`.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -144,7 +146,7 @@ impl RunningTask for TaskContainer {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         let client = self.commands.client.clone().with_timeout(COPY_TIMEOUT);
         let chunks = client.download_from_container(&self.commands.name, Some(options));
-        Ok(chunks.map_err(|error| std::io::Error::other(explain(&error))).boxed())
+        Ok(whole_archive(chunks.map_err(|error| std::io::Error::other(explain(&error))).boxed()))
     }
 
     async fn write_files(&self, directory: &str, archive: Archive) -> Result<(), ContainerError> {
@@ -160,8 +162,11 @@ impl RunningTask for TaskContainer {
         let client = self.commands.client.clone().with_timeout(COPY_TIMEOUT);
         let body = bollard::body_try_stream(archive);
         let written = client.upload_to_container(&self.commands.name, Some(options), body).await;
-        let reason = reason.lock().unwrap_or_else(PoisonError::into_inner).take();
-        written.map_err(|error| ContainerError::Engine(reason.unwrap_or_else(|| explain(&error))))
+        // The engine may have taken the part before a failure for the whole archive.
+        if let Some(reason) = reason.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            return Err(ContainerError::Engine(reason));
+        }
+        written.map_err(|error| ContainerError::Engine(explain(&error)))
     }
 }
 

@@ -36,6 +36,7 @@ mod tls;
 mod transport;
 mod version;
 pub mod volumes;
+mod whole_archive;
 mod whole_images;
 
 pub use connection::{
@@ -57,6 +58,7 @@ pub use proxy_ability::proxy_ability;
 pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull, pull_for};
 pub use push::push;
 pub use raw_connection::RawConnection;
+pub use whole_archive::whole_archive;
 pub use whole_images::{
     has_same_content, load_image, remove_older_pins, save_image, tag_image, tag_same_content,
 };

@@ -12,7 +12,7 @@ use mesita_base::time::Timestamp;
 use mesita_client::services::replica_sets::{ContainerChoice, ReplicaSets};
 use mesita_client::{ClientError, Result};
 use mesita_docker::containerizer::TaskContainer;
-use mesita_docker::engine::{ReadContainers as _, explain, is_absent, time_parameter};
+use mesita_docker::engine::{ReadContainers as _, explain, is_absent, time_parameter, whole_archive};
 
 use super::list::{ProjectContainers, ServiceContainer, engine_error};
 use super::unowned::ContainerChange;
@@ -141,7 +141,7 @@ impl ProjectContainers {
     /// The files of a container, as a tar archive.
     pub fn export(&self, id: &str) -> Archive {
         let chunks = self.client.clone().with_timeout(SNAPSHOT_TIMEOUT).export_container(id);
-        chunks.map_err(|error| std::io::Error::other(explain(&error))).boxed()
+        whole_archive(chunks.map_err(|error| std::io::Error::other(explain(&error))).boxed())
     }
 
     /// Makes an image of a container, and returns the id of the image.

@@ -3,18 +3,19 @@
 //! A process waits while its client does not read. But when the process has ended, Docker waits only two seconds for the
 //! client, and then drops the output that is still in its pipes without an error (seen with 20.10). It reports the end
 //! only afterwards. So a reader that holds output back must watch the process itself ([`EngineProcess`]), and read all
-//! the rest as soon as the process is gone.
+//! the rest as soon as the process is gone. If the reader itself stalls just then, the output ends with an error ([`StallDetector`]).
 
 use std::time::Duration;
 
 use bollard::Docker;
 use bollard::errors::Error;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use mesita_agent::containerizer::{ExecError, Output, OutputStream};
 use mesita_os::processes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
+use super::stalls::{StallDetector, UncertainEnd};
 use crate::engine::ReadContainers as _;
 
 /// Bytes that a reader takes beyond its usual limit after the end of a process. The buffers of the engine and of a
@@ -37,6 +38,7 @@ pub(in crate::containerizer) struct EngineProcess {
     place: Option<Place>,
     /// The time and the result of the last check.
     checked: Option<(Instant, bool)>,
+    stalls: StallDetector,
 }
 
 /// Where a process can be seen.
@@ -51,15 +53,51 @@ enum Place {
 impl EngineProcess {
     /// The command with this id in a container, or else its own program.
     pub(in crate::containerizer) fn new(client: Docker, container: &str, exec_id: Option<String>) -> Self {
-        Self { client, container: container.to_owned(), exec_id, place: None, checked: None }
+        let stalls = StallDetector::new(Instant::now());
+        Self { client, container: container.to_owned(), exec_id, place: None, checked: None, stalls }
+    }
+
+    /// The next piece of the process's output, or `None` at an end that can be trusted. A caller that holds output back must
+    /// call [`Self::may_have_ended`] meanwhile, or the pause counts as a stall.
+    pub(super) async fn next_output<T>(
+        &mut self,
+        output: &mut (impl Stream<Item = T> + Unpin),
+        size_of: fn(&T) -> u64,
+    ) -> Result<Option<T>, UncertainEnd> {
+        loop {
+            // The timeout tells a silent process from a stalled reader.
+            let next = timeout(CHECK_INTERVAL, output.next()).await;
+            self.note_activity();
+            if self.stalls.is_in_doubt() {
+                // This check ends the doubt if the process still runs.
+                self.may_have_ended().await;
+            }
+            let Ok(next) = next else { continue };
+            match &next {
+                Some(piece) => self.stalls.count(size_of(piece)),
+                None => self.stalls.check_end()?,
+            }
+            return Ok(next);
+        }
+    }
+
+    fn note_activity(&mut self) {
+        if self.stalls.note_activity(Instant::now()) {
+            // The last answer may be from before the stall.
+            self.checked = None;
+        }
     }
 
     /// Whether the process has ended, or the engine cannot say that it runs.
     pub(super) async fn may_have_ended(&mut self) -> bool {
+        self.note_activity();
         if let Some((_, result)) = self.checked.filter(|(at, _)| at.elapsed() < CHECK_INTERVAL) {
             return result;
         }
         let result = !matches!(timeout(ANSWER_TIMEOUT, self.runs()).await, Ok(Ok(true)));
+        if !result {
+            self.stalls.note_running();
+        }
         self.checked = Some((Instant::now(), result));
         result
     }
@@ -116,10 +154,10 @@ pub(in crate::containerizer) fn read_ahead(
     tokio::spawn(async move {
         let reading = async {
             let mut read = 0;
-            while let Some(part) = output.next().await {
+            while let Some(part) = process.next_output(&mut output, size_of_part).await? {
                 read += size_of_part(&part);
                 if parts.send(part).is_err() {
-                    return;
+                    break;
                 }
                 loop {
                     let waiting = read - *taken.borrow_and_update();
@@ -131,11 +169,15 @@ pub(in crate::containerizer) fn read_ahead(
                     let _ = timeout(CHECK_INTERVAL, taken.changed()).await;
                 }
             }
+            Ok::<(), UncertainEnd>(())
         };
         tokio::select! {
             biased;
             () = parts.closed() => {}
-            () = reading => {}
+            outcome = reading => if let Err(error) = outcome {
+                // Sending fails only if the caller has left.
+                let _ = parts.send(Err(ExecError::Failed(error.to_string())));
+            }
         }
     });
     let output = stream::unfold((received, counter), |(mut received, counter)| async move {

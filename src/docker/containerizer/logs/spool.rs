@@ -62,10 +62,7 @@ impl Spools {
         };
         let filling = async move {
             let filled = match whole {
-                Some(entries) => self
-                    .fill_from_attached(source, entries, copies)
-                    .await
-                    .map_err(|problem| format!("the agent lost its connection to the container: {problem}")),
+                Some(entries) => self.fill_from_attached(source, entries, copies).await,
                 None => self.fill_from_log(source).await.map_err(|problem| {
                     format!("the agent was restarted or could not attach to the container, and {problem}")
                 }),
@@ -88,8 +85,11 @@ impl Spools {
     ) -> Result<(), String> {
         let client = source.engine.client().await?;
         let mut process = EngineProcess::new(client.clone(), source.container, None);
-        while let Some(entry) = entries.next().await {
-            let entry = entry.map_err(|error| explain(&error))?;
+        let lost = |problem: &str| format!("the agent lost its connection to the container: {problem}");
+        while let Some(entry) =
+            process.next_output(&mut entries, size_of_entry).await.map_err(|error| error.to_string())?
+        {
+            let entry = entry.map_err(|error| lost(&explain(&error)))?;
             if let Some(writer) = &mut self.0[stream_of(&entry)] {
                 writer.write(entry.as_ref());
             }
@@ -97,7 +97,7 @@ impl Spools {
             let _ = copies.send(Ok(entry)).await;
             source.progress.fetch_add(1, Ordering::Relaxed);
             while self.is_full(WINDOW_BYTES)
-                && (!process.may_have_ended().await || self.is_full(WINDOW_BYTES + LAST_OUTPUT_BYTES))
+                && (self.is_full(WINDOW_BYTES + LAST_OUTPUT_BYTES) || !process.may_have_ended().await)
             {
                 tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
             }
@@ -108,9 +108,9 @@ impl Spools {
         {
             return Ok(());
         }
-        let found = client.read_container(source.container).await.map_err(|error| explain(&error))?;
+        let found = client.read_container(source.container).await.map_err(|error| lost(&explain(&error)))?;
         let runs = found.state.is_some_and(|state| state.running == Some(true));
-        if runs { Err("the engine closed it".to_owned()) } else { Ok(()) }
+        if runs { Err(lost("the engine closed it")) } else { Ok(()) }
     }
 
     fn is_full(&mut self, limit: u64) -> bool {
@@ -177,6 +177,10 @@ struct LogPosition {
     offsets: [u64; 2],
     /// Upper bound of the space that the entries need in the engine's files.
     stored_bytes: u64,
+}
+
+fn size_of_entry(entry: &Result<LogOutput, bollard::errors::Error>) -> u64 {
+    entry.as_ref().map_or(0, |entry| entry.as_ref().len() as u64)
 }
 
 /// The index of an entry's stream in [`STREAMS`].
