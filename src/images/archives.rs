@@ -155,15 +155,10 @@ impl ClusterArchives {
         let copy = file.try_clone().map_err(|error| no_copy(&error))?;
         save_image(client, &pinned, copy).await.map_err(ClientError::new)?;
         let archive = archive_of(&mut file)?;
-        let megabytes = |bytes: u64| bytes.div_ceil(1_000_000);
-        let total = megabytes(archive.size_bytes);
-        display.set(image, &format!("sending {total} MB to the cluster"));
         let mut show = |sent: u64| {
-            // Without a terminal, each text would be another line.
-            if display.replaces_texts() {
-                display.set(image, &format!("sending to the cluster: {} of {total} MB", megabytes(sent)));
-            }
+            display.set(image, &sending_text(sent, archive.size_bytes, display.replaces_texts()));
         };
+        show(0);
         self.send(archive, &mut file, &mut show).await?;
         if !self.record_image(&pinned, &archive.to_string(), aliases).await? {
             let problem = format!("another master leads since {image} was sent, and does not have it yet");
@@ -238,6 +233,17 @@ impl ClusterArchives {
     }
 }
 
+/// How far an upload has come. Without a terminal each text is another line, so it changes only with each quarter.
+fn sending_text(sent_bytes: u64, total_bytes: u64, has_terminal: bool) -> String {
+    let quarter = total_bytes.div_ceil(4).max(PART_BYTES);
+    let shown_bytes = if has_terminal { sent_bytes } else { sent_bytes / quarter * quarter };
+    let total = total_bytes.div_ceil(1_000_000);
+    match shown_bytes.div_ceil(1_000_000) {
+        0 => format!("sending {total} MB to the cluster"),
+        sent => format!("sending to the cluster: {sent} of {total} MB"),
+    }
+}
+
 /// The archive with the content of a pinned image, if the masters have it. Services that are built alike have images with
 /// the same content under different names.
 fn archive_with(pinned: &str, kept: &[ImageStatus], sent: &[(String, String)]) -> Option<String> {
@@ -288,6 +294,19 @@ fn no_copy(error: &io::Error) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_upload_without_a_terminal_takes_a_line_for_each_quarter() {
+        let mut lines =
+            Vec::from_iter((0..400).map(|sent| sending_text(sent * 1_000_000, 400_000_000, false)));
+        lines.dedup();
+        assert_eq!(lines[0], "sending 400 MB to the cluster");
+        assert_eq!(
+            lines[1..],
+            [100, 200, 300].map(|sent| format!("sending to the cluster: {sent} of 400 MB"))
+        );
+        assert_eq!(sending_text(7_000_000, 400_000_000, true), "sending to the cluster: 7 of 400 MB");
+    }
 
     #[test]
     fn an_archive_serves_all_images_with_its_content() {

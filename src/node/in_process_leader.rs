@@ -40,6 +40,8 @@ pub(super) struct MasterApis {
     pub(super) tasks: Arc<dyn TaskReporter>,
     pub(super) readiness: Arc<dyn ReadinessReporter>,
     pub(super) history: Arc<dyn HistoryApi>,
+    #[cfg(feature = "tls")]
+    pub(super) uploads: crate::cluster_uploads::ClusterUploads,
 }
 
 /// Passes each API call to the leading master of this process. Clones share the masters.
@@ -202,6 +204,14 @@ impl MarathonApi for InProcessLeader {
         principal: Principal,
         origin: Origin,
     ) -> Result<Response, MarathonError> {
+        #[cfg(feature = "tls")]
+        if matches!(request, Request::Operations(mesita_api::transfers::OperationRequest::Backups))
+            && let Ok((_, leader)) = Self::leader(self)
+        {
+            let mut response = leader.marathon.call_from(request, principal, origin).await?;
+            leader.uploads.add_progress(&mut response.body);
+            return Ok(response);
+        }
         self.leading_marathon()?.call_from(request, principal, origin).await
     }
 

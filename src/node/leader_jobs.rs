@@ -53,6 +53,7 @@ pub(super) fn start(
         services: Arc::clone(&apis.marathon),
         keys: keys.clone(),
         archives: Arc::clone(&environment.archives),
+        uploads: apis.uploads.clone(),
         data_dir: environment.data.root().to_owned(),
         clock: Arc::clone(&clock),
     };

@@ -10,6 +10,8 @@ pub mod archive_store;
 #[cfg(feature = "tls")]
 mod archives;
 mod cluster_link;
+#[cfg(feature = "tls")]
+mod cluster_uploads;
 mod containerizers;
 mod damage;
 mod data;

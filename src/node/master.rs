@@ -266,6 +266,8 @@ impl RunningMaster {
             history: Arc::clone(&master) as _,
             readiness: Arc::clone(&service) as _,
             marathon: service,
+            #[cfg(feature = "tls")]
+            uploads: Default::default(),
             cluster: Arc::new(ClusterOperations::new(registry.clone(), master, Arc::clone(clock), reports)),
         };
         #[cfg(feature = "tls")]

@@ -58,7 +58,7 @@ pub struct ClusterFolder {
     pub login: String,
     /// Public keys to write, or private ones to read.
     pub keys: String,
-    /// Cancels the requests.
+    /// Counts the bytes of images and files, and cancels the requests.
     pub meter: ProgressMeter,
 }
 
@@ -141,14 +141,21 @@ impl ClusterFolder {
 
     /// Stores an archive under its [`Self::file_name`], unless it is damaged.
     pub fn put_file(&self, archive: ArchiveId, from: &mut dyn Read) -> Result<()> {
-        self.upload(&self.file_name(archive), archive.size_bytes, &mut |to| copy_checked(archive, from, to))
+        self.upload(&self.file_name(archive), archive.size_bytes, &mut |to| {
+            copy_checked(archive, from, to, &self.meter)
+        })
     }
 
     /// Writes the archive in an object to a new file, unless it is damaged.
     pub fn get_file(&self, archive: ArchiveId, name: &str, path: &Path) -> Result<()> {
         let object = self.object(name)?;
         files::create(path, |to| {
-            copy_checked(archive, &mut encryption::decrypt(&self.keys, &mut object.download()?)?, to)
+            copy_checked(
+                archive,
+                &mut encryption::decrypt(&self.keys, &mut object.download()?)?,
+                to,
+                &self.meter,
+            )
         })
     }
 
@@ -191,12 +198,18 @@ impl ClusterState {
     }
 }
 
-fn copy_checked(archive: ArchiveId, from: &mut dyn Read, to: &mut dyn Write) -> Result<()> {
+fn copy_checked(
+    archive: ArchiveId,
+    from: &mut dyn Read,
+    to: &mut dyn Write,
+    meter: &ProgressMeter,
+) -> Result<()> {
     let (mut hashed, mut block) = (Context::new(&SHA256), vec![0; BLOCK_BYTES]);
     let uncopied = |error| failed("copy", Path::new(&archive.to_string()), error);
     while let count @ 1.. = from.read(&mut block).map_err(uncopied)? {
         hashed.update(&block[..count]);
         to.write_all(&block[..count]).map_err(uncopied)?;
+        meter.advance(count as u64)?;
     }
     let is_whole = hashed.finish().as_ref() == archive.digest;
     is_whole.then_some(()).ok_or_else(|| TransferError::lasting(format!("the archive {archive} is damaged")))
@@ -308,8 +321,10 @@ mod tests {
             digest: digest(&SHA256, b"image").as_ref().try_into().expect("32 bytes"),
             size_bytes: 5,
         };
+        let meter = ProgressMeter::default();
         let copies = [&b"image"[..], b"other", b"imag"]
-            .map(|mut from| copy_checked(archive, &mut from, &mut io::sink()).is_ok());
+            .map(|mut from| copy_checked(archive, &mut from, &mut io::sink(), &meter).is_ok());
         assert_eq!(copies, [true, false, false]);
+        assert_eq!(meter.read().bytes, 14);
     }
 }

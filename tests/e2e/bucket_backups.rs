@@ -68,6 +68,7 @@ fn restore(folder: &Path, store: &Seaweed) -> (PathBuf, String) {
     let (output, file) = (attempt(LOGIN), folder.join("token"));
     let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     fs::write(&file, answer["join_token"].as_str().unwrap_or_else(|| panic!("{output:?}"))).expect("written");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("downloading the state"), "{output:?}");
     (folder.join("new"), file.display().to_string())
 }
 
@@ -152,5 +153,7 @@ fn a_bucket_that_stalls_does_not_keep_the_cluster_out_of_another_one() {
     wait_for("the state in the other bucket", || (!store.keys_in("cluster").is_empty()).then_some(()));
     let listed = run(&first, "volume backups");
     assert!(!listed.contains("has failed"), "the stalled request has ended first: {listed}");
+    let listed = crate::masters::get(&first.master(), mesita::api::transfers::BACKUPS_PATH).1.to_string();
+    assert!(listed.contains("listing the bucket"), "the stalled upload shows no progress: {listed}");
     assert!(stalled.accept().is_err(), "the stalled bucket got a second attempt");
 }

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, MultiProgress, ProgressBar, ProgressStyle};
+use mesita_api::transfers::Progress;
 use mesita_client::ProgressDisplay;
 
 use super::{plain, say};
 
 /// Maximum number of progress lines. All further services share one line.
 const MAX_LINES: usize = 20;
+/// Characters of a progress bar.
+const BAR_WIDTH: u64 = 24;
 
 /// The progress lines on stderr.
 pub(crate) struct ProgressLines {
@@ -61,4 +64,16 @@ impl ProgressDisplay for ProgressLines {
             bar.finish();
         }
     }
+}
+
+/// How far an activity has come. Without `has_bar`, the text changes only in large steps, because each becomes a line.
+pub(crate) fn activity_text(progress: &Progress, has_bar: bool) -> String {
+    let Progress { activity, bytes, total } = progress;
+    let Some(percent) = (bytes.min(total) * 100).checked_div(*total) else { return activity.clone() };
+    if !has_bar {
+        return format!("{activity}, {} % of {}", percent / 25 * 25, HumanBytes(*total));
+    }
+    let bar: String =
+        (0..BAR_WIDTH).map(|cell| if cell * 100 < percent * BAR_WIDTH { '#' } else { '-' }).collect();
+    format!("{activity} [{bar}] {percent} % of {}", HumanBytes(*total))
 }

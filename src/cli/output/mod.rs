@@ -26,6 +26,7 @@ mod table;
 
 pub(crate) use ago::{ago, now};
 pub(crate) use escape::{plain, shown};
+pub(crate) use live::activity_text;
 pub(crate) use log_text::LogText;
 pub(crate) use paint::{Paint, Tint};
 pub(crate) use printer::{Printer, Report};

@@ -25,6 +25,7 @@ use mesita_volumes::{ProgressMeter, Result, blocking, failed};
 use tokio::time::{Instant, sleep};
 
 use super::snapshots::{self, Snapshot};
+use crate::cluster_uploads::ClusterUploads;
 
 /// Interval between checks whether the records or the secrets have changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,24 +39,17 @@ pub(crate) struct BucketBackups {
     pub(crate) services: Arc<dyn MarathonApi>,
     pub(crate) keys: SecretKeys,
     pub(crate) archives: Arc<OnceLock<Arc<dyn ArchiveSource>>>,
+    pub(crate) uploads: ClusterUploads,
     pub(crate) data_dir: PathBuf,
     pub(crate) clock: Arc<SystemClock>,
-}
-
-/// Ends the requests of a master that no longer leads.
-struct CancelOnDrop(ProgressMeter);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.cancel();
-    }
 }
 
 impl BucketBackups {
     /// Works for one term. Drop the future at its end.
     pub(crate) async fn run(&self) {
-        let (meter, mut tried, mut seen, mut retry_at) =
-            (CancelOnDrop(ProgressMeter::default()), Vec::new(), None, Instant::now());
+        let mut tried = Vec::new();
+        let mut seen = None;
+        let mut retry_at = Instant::now();
         // A bucket that stalls must not delay the others. Each has one attempt at a time.
         let (mut attempts, mut busy) = (FuturesUnordered::new(), Vec::<BackupStore>::new());
         loop {
@@ -97,13 +91,15 @@ impl BucketBackups {
                 if !tried.contains(&attempt) && !busy.iter().any(|one| one.is_same(&store)) {
                     tried.push(attempt);
                     busy.push(store.clone());
-                    attempts.push(self.attempt(schedule, meter.0.clone()).map(|()| store));
+                    attempts.push(self.attempt(schedule).map(|()| store));
                 }
             }
         }
     }
 
-    async fn attempt(&self, schedule: ClusterSchedule, meter: ProgressMeter) {
+    async fn attempt(&self, schedule: ClusterSchedule) {
+        let upload = self.uploads.begin(&schedule.last.bucket);
+        let meter = upload.meter.clone();
         let (job, last) = (self.clone(), schedule.last.clone());
         let stored = blocking(move || job.store(schedule, meter)).await;
         let record = stored.unwrap_or_else(|error| ClusterBackup { failure: Some(error.reason), ..last });
@@ -140,7 +136,10 @@ impl BucketBackups {
         };
         let source = self.archives.get().ok_or_else(|| TransferError::passing("the leader still starts"))?;
         let (present, mut files, mut failure) = (folder.list()?, BTreeMap::new(), None);
-        for archive in state.service().needed_archives() {
+        let needed = state.service().needed_archives();
+        let missing = needed.iter().filter(|archive| !present.contains(&folder.file_name(**archive)));
+        folder.meter.begin("uploading images and files", missing.map(|archive| archive.size_bytes).sum());
+        for archive in needed {
             let name = folder.file_name(archive);
             if !present.contains(&name) {
                 match tokio::runtime::Handle::current().block_on(source.open(archive, &|_| {})) {
@@ -157,6 +156,7 @@ impl BucketBackups {
         }
         let index = StateIndex { bucket: bucket.clone(), files };
         let Rotation { name, expired, files } = Rotation::new(&present, &index, &schedule, now);
+        folder.meter.begin("uploading the state of the cluster", 0);
         folder.put_state(&name, &ClusterState { index, snapshot, secret_keys })?;
         if let Err(error) = expired.iter().try_for_each(|name| folder.remove(name)) {
             failure.get_or_insert_with(|| format!("the new state is stored, but old ones stay: {error}"));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesita_api::archives::ArchiveId;
-use mesita_api::transfers::{BackupStore, Bucket};
+use mesita_api::transfers::{BackupStore, Bucket, Progress};
 use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
@@ -56,6 +56,12 @@ impl StoredCluster {
         &self.snapshot
     }
 
+    /// How far [`Self::restore`] has come on another thread. The total is zero unless it downloads images or files.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        self.folder.meter.read()
+    }
+
     /// Writes the data directory, and returns a token with which masters can join.
     ///
     /// # Errors
@@ -67,13 +73,8 @@ impl StoredCluster {
         let token = Token::generate(authority.digest()).map_err(failed)?;
         restore_with(&self.snapshot, root, &mut |directory, state| {
             files::write_private(directory, KEY_FILE, &self.stored.secret_keys).map_err(at(root))?;
-            for (id, name) in self.stored.index.files.iter().filter(|_| has_images) {
-                let archive = ArchiveId::parse(id).ok_or_else(|| failed(format!("{id:?} is no archive")))?;
-                self.folder.get_file(archive, name, &directory.join(ARCHIVES).join(id)).map_err(|error| {
-                    failed(format!(
-                        "{name}: {error}. With --no-images, you get the rest and deploy the projects again"
-                    ))
-                })?;
+            if has_images {
+                self.download_files(&directory.join(ARCHIVES))?;
             }
             let time = SystemClock::new().now().wall;
             let entry = TokenEntry {
@@ -96,6 +97,24 @@ impl StoredCluster {
             Ok(())
         })?;
         Ok(token.reveal())
+    }
+
+    fn download_files(&self, directory: &Path) -> Result<(), RecoveryError> {
+        let mut files = Vec::new();
+        for (id, name) in &self.stored.index.files {
+            let archive = ArchiveId::parse(id).ok_or_else(|| failed(format!("{id:?} is no archive")))?;
+            files.push((archive, name));
+        }
+        let total = files.iter().map(|(archive, _)| archive.size_bytes).sum();
+        self.folder.meter.begin("downloading images and files", total);
+        for (archive, name) in files {
+            self.folder.get_file(archive, name, &directory.join(archive.to_string())).map_err(|error| {
+                failed(format!(
+                    "{name}: {error}. With --no-images, you get the rest and deploy the projects again"
+                ))
+            })?;
+        }
+        Ok(())
     }
 
     /// Gives the cluster the login of the operator. Its own may be revoked by now, or allow more than a drill should.

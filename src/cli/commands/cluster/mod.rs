@@ -17,6 +17,7 @@ use super::cluster::snapshot::{RecoverArgs, RestoreArgs, SnapshotCommand};
 use super::cluster::token::TokenCommand;
 use crate::output::{Printer, Report, Table};
 
+pub(crate) mod bucket_progress;
 pub(crate) mod drain;
 mod migrate;
 pub(crate) mod snapshot;
@@ -145,7 +146,7 @@ pub(crate) async fn cluster(
         ClusterCommand::Snapshot(SnapshotCommand::Save { file }) => snapshot::save(&file, &target()?).await,
         ClusterCommand::Snapshot(SnapshotCommand::Inspect { file }) => snapshot::inspect(&file),
         ClusterCommand::Restore(arguments) => {
-            tokio::task::spawn_blocking(move || snapshot::restore(&arguments))
+            tokio::task::spawn_blocking(move || snapshot::restore(&arguments, printer))
                 .await
                 .map_err(ClientError::of)?
         }

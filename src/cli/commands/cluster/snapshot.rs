@@ -8,7 +8,7 @@ use mesita_api::backup_policy::DEFAULT_S3_REGION;
 use mesita_api::interfaces::cluster::PATH;
 use mesita_api::transfers::BackupStore;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Result};
+use mesita_client::{ClientError, Reporter as _, Result};
 use mesita_crypto::secrets::KEY_FILE;
 use mesita_node::membership::{
     Contents, Recovery, Snapshot, StoredCluster, check_empty, restore as restore_into,
@@ -16,7 +16,8 @@ use mesita_node::membership::{
 use mesita_node::settings::{self, Settings};
 use serde_json::{Value, json};
 
-use crate::output::{Report, ago, now, private_file};
+use super::bucket_progress::show_download;
+use crate::output::{Printer, Report, ago, now, private_file};
 
 /// Subcommands of `cluster snapshot`.
 #[derive(Debug, Subcommand)]
@@ -102,8 +103,8 @@ pub(crate) fn inspect(path: &Path) -> Result<Report> {
 }
 
 /// Creates the data directory for the first node of a new cluster from a snapshot. Blocks.
-pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report> {
-    let stored = read_bucket(arguments)?;
+pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Report> {
+    let stored = read_bucket(arguments, printer)?;
     let snapshot =
         stored.as_ref().map_or_else(|| read(&arguments.file), |stored| Ok(stored.snapshot().clone()))?;
     let root = &arguments.data_dir;
@@ -129,7 +130,12 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report> {
         },
     )?;
     if let Some(stored) = stored {
-        let token = stored.restore(root, !arguments.no_images).map_err(ClientError::of)?;
+        let name = arguments.file.to_string_lossy();
+        let mut display = printer.progress();
+        let restore = || stored.restore(root, !arguments.no_images);
+        let restored = show_download(&name, display.as_mut(), || stored.progress(), restore);
+        display.finish();
+        let token = restored.map_err(ClientError::of)?;
         json["join_token"] = json!(token);
         let mut report = report(&contents, json, lines);
         report.lines.extend([
@@ -157,7 +163,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report> {
 }
 
 /// Reads the state in a bucket. `None` if the arguments name a file.
-fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>> {
+fn read_bucket(arguments: &RestoreArgs, printer: Printer) -> Result<Option<StoredCluster>> {
     let (typed, endpoint) = (arguments.file.to_string_lossy(), arguments.s3_endpoint.as_deref());
     let (bucket, key_file) =
         match (BackupStore::parse(&typed, endpoint, &arguments.s3_region, ""), &arguments.key_file) {
@@ -182,7 +188,11 @@ fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>> {
     let login = format!("{}:{}\n{}", id.trim(), secret.trim(), token.unwrap_or_default()).trim().to_owned();
     let keys = std::fs::read_to_string(key_file)
         .map_err(|error| ClientError::new(format!("{}: {error}", key_file.display())))?;
-    StoredCluster::read(bucket, login, keys).map(Some).map_err(ClientError::of)
+    let mut display = printer.progress();
+    display.set(&typed, "downloading the state of the cluster");
+    let stored = StoredCluster::read(bucket, login, keys);
+    display.finish();
+    stored.map(Some).map_err(ClientError::of)
 }
 
 /// Changes the data directory of a stopped master so that the master can continue alone.
