@@ -18,6 +18,8 @@ pub mod deploy_policy;
 pub mod discovery;
 pub mod docker;
 pub mod documents;
+#[doc(hidden)]
+pub mod dumps;
 mod error;
 pub mod faults;
 pub mod fetch;

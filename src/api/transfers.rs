@@ -456,6 +456,12 @@ impl Transfer {
         matches!(self.purpose, Purpose::Backup { .. }) && self.volumes.iter().any(|volume| volume.is_old_copy)
     }
 
+    /// Whether it is a backup or a verification, which leave the data as it is.
+    #[must_use]
+    pub fn only_reads(&self) -> bool {
+        matches!(self.purpose, Purpose::Backup { .. } | Purpose::Verify { .. })
+    }
+
     /// Whether no instance may use its volumes now.
     #[must_use]
     pub fn holds_services(&self) -> bool {

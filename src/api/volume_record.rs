@@ -103,13 +103,21 @@ impl VolumeRecord {
     /// Reads the stored form. `None` if only a later version can read it.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let mut stored: Value = serde_json::from_str(text).ok()?;
-        let mut record = Self::deserialize(&stored).ok()?;
+        Self::from_stored(text).ok()
+    }
+
+    /// Reads the stored form.
+    ///
+    /// # Errors
+    /// It is damaged, or only a later version can read it.
+    pub fn from_stored(text: &str) -> Result<Self, serde_json::Error> {
+        let mut stored: Value = serde_json::from_str(text)?;
+        let mut record = Self::deserialize(&stored)?;
         if stored.get("schedule").is_some_and(|schedule| !schedule.is_null()) {
             stored["number"] = json!(FIRST_SCHEDULE);
-            record.schedules.insert(0, Schedule::deserialize(&stored).ok()?);
+            record.schedules.insert(0, Schedule::deserialize(&stored)?);
         }
-        Some(record)
+        Ok(record)
     }
 
     /// The stored form. Masters of version 11 find the first schedule in it.
@@ -161,6 +169,13 @@ impl VolumeRecord {
     #[must_use]
     pub fn has(&self, state: CopyState) -> bool {
         self.all_copies().any(|copy| copy.state == state)
+    }
+
+    /// The diverged copies about which the operator can decide. One on a machine that has never answered a restored cluster
+    /// has no time in `since` until that machine returns.
+    pub fn diverged_copies(&self) -> impl Iterator<Item = &KnownCopy> {
+        let is_of_lost_cluster = |copy: &KnownCopy| copy.replaced_in.is_some() && copy.since.is_none();
+        self.copies.iter().filter(move |copy| copy.state == CopyState::Diverged && !is_of_lost_cluster(copy))
     }
 
     /// When a schedule has last made a backup.
@@ -229,7 +244,7 @@ impl VolumeRecord {
                 "{conflict}, so its services do not start; `mesita volume copies {name}` lists the copies"
             )
         });
-        let diverged = self.copies.iter().filter(|copy| copy.state == CopyState::Diverged).map(|copy| {
+        let diverged = self.diverged_copies().map(|copy| {
             let (node, id) = (&copy.machine.name, copy.label());
             let keeping = self.current.as_ref().map_or_else(String::new, |current| {
                 format!("`mesita volume use {name} {}` stays with the current one, ", current.label())

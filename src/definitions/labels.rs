@@ -152,8 +152,8 @@ fn backups_problem(app: &App) -> Option<String> {
             (false, false) => {
                 "the name of a volume of the app, or the containerPath of a persistent one".to_owned()
             }
-            (_, true) if policy.pause || policy.verifies() => {
-                "a Docker volume for `pause` and `verify`".to_owned()
+            (_, true) if policy.pause || policy.verifies() || policy.dump.is_some() => {
+                "a Docker volume for `pause` and `verify`, and for a `dump`".to_owned()
             }
             _ => policy.problem(&policies[..at])?,
         };

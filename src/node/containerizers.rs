@@ -92,6 +92,8 @@ pub(super) async fn start_containerizers(
             dns: environment.container_dns.clone(),
         };
         let docker = DockerContainerizer::new(docker_config, events, environment.archives.get().cloned());
+        #[cfg(feature = "tls")]
+        environment.worker.add_containerizer(&docker);
         all.insert(Kind::Docker, Arc::new(docker));
     }
     #[cfg(not(feature = "docker"))]

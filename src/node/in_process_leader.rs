@@ -215,6 +215,16 @@ impl MarathonApi for InProcessLeader {
         self.leading_marathon()?.call_from(request, principal, origin).await
     }
 
+    async fn call_with_load(
+        &self,
+        request: Request,
+        load: String,
+        principal: Principal,
+        origin: Origin,
+    ) -> Result<Response, MarathonError> {
+        self.leading_marathon()?.call_with_load(request, load, principal, origin).await
+    }
+
     async fn events(&self, types: Vec<String>, client: IpAddr) -> Result<EventStream, MarathonError> {
         self.leading_marathon()?.events(types, client).await
     }

@@ -76,9 +76,20 @@ impl ProjectVolumes {
         if unwanted.is_empty() {
             return Ok(Vec::new());
         }
-        // Marathon does not list volumes.
-        let Some(listed) = if_found(volumes::list(&self.services).await)? else { return Ok(Vec::new()) };
         let target = self.services.target();
+        let operations = OperationClient::new(target)?;
+        let listed = Box::pin(operations.volumes_after_backups(&unwanted, reporter)).await;
+        // Marathon does not list volumes.
+        let Some(listed) = if_found(listed)? else { return Ok(Vec::new()) };
+        for ListedVolume { name, transfer, .. } in
+            listed.iter().filter(|one| unwanted.contains(one.name.as_str()))
+        {
+            if let Some(number) = transfer {
+                reporter.warning(&format!(
+                    "the volume {name} stays, because the transfer {number} goes on; `mesita volume rm {name}` removes it later"
+                ));
+            }
+        }
         let unused = UnusedVolume::all(&listed).filter(|volume| unwanted.contains(volume.name));
         let removing = unused.map(|volume| async move { (volume, volume.remove(target).await) });
         let mut removed = Vec::new();
@@ -94,7 +105,7 @@ impl ProjectVolumes {
         }
         self.remove_forgotten(&listed).await?;
         if listed.iter().any(|volume| volume.copies.as_ref().is_some_and(|copies| !copies.is_empty())) {
-            let staying = OperationClient::new(target)?.staying_copies(&removed).await?;
+            let staying = operations.staying_copies(&removed).await?;
             staying.iter().for_each(|warning| reporter.warning(warning));
         }
         Ok(removed)

@@ -195,6 +195,14 @@ impl Staging {
             .map(|()| path)
     }
 
+    /// A private directory that [`Place::discard`] removes.
+    #[cfg(feature = "docker")]
+    pub(crate) fn scratch_directory(&self) -> Result<PathBuf> {
+        let path = self.place.workspace.join(DUMP);
+        private_directory(&path).map_err(|error| failed("create", &path, error))?;
+        Ok(path)
+    }
+
     /// Writes the copy to the disk, after another program has filled it.
     #[cfg(feature = "docker")]
     pub(crate) fn sync(&self) -> Result<()> {

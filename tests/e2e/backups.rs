@@ -1,7 +1,10 @@
 //! Backups that a compose file declares: their encryption, pause, dump and verification, and the return of a lost cluster.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
 use std::path::PathBuf;
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 
@@ -236,16 +239,20 @@ fn a_dump_that_fails_is_no_backup_and_a_load_that_fails_replaces_nothing() {
     fs::write(shop.file("rows"), &rows)
         .and_then(|()| fs::write(shop.file("dump"), "echo notice >&2; cat /data/rows"))
         .expect("written");
-    shop.run("volume backup DATA");
+    shop.refuses("volume backup DATA", "is stored, but its verification has failed: the load has failed");
     shop.refuses("volume restore DATA --yes", "the load has failed with exit code 5");
+    shop.run("volume verify DATA --load  cat >/data/by-hand  --command  test -s /data/by-hand");
+    let unproved = "has never been loaded";
+    assert!(shop.run("volume backups").contains(unproved) && shop.run("cluster status").contains(unproved));
     let declare = |load| {
-        save(&shop.folder, Some(dumping("true", load)));
-        shop.run("deploy");
+        save(&shop.folder, Some(dumping("sh /data/dump | cat", load)));
+        assert!(shop.run("deploy").contains(unproved));
     };
     declare("cat >/data/broken");
     shop.refuses("volume restore DATA --yes", "the service ends with exit code 7");
     declare("cat >/data/loaded");
     shop.run("volume verify DATA --command  test -s /data/loaded");
+    assert!(!shop.run("deploy").contains(unproved) && !shop.run("cluster status").contains(unproved));
     assert_eq!([shop.text("customers"), shop.text("starts")], ["Ada Lovelace", "start\n"]);
     shop.run("volume restore DATA --yes");
     assert!(fs::read(shop.file("loaded")).expect("read") == rows && !shop.file("dump").exists());
@@ -255,9 +262,9 @@ fn a_dump_that_fails_is_no_backup_and_a_load_that_fails_replaces_nothing() {
 fn a_dump_ends_with_its_container_and_a_load_begins_anew_after_a_kill_of_its_node() {
     // The test ends this load with the file `go`.
     let load = "cat >>/data/customers; : >/data/waits; until [ -e /data/go ]; do sleep 0.1; done";
-    let Some(mut shop) = Shop::start(Some(dumping("cat /data/customers; sh /data/rest", load))) else {
-        return;
-    };
+    let mut backup = dumping("cat /data/customers; sh /data/rest", load);
+    backup["verify"] = json!(false);
+    let Some(mut shop) = Shop::start(Some(backup)) else { return };
     shop.run("volume backup-key recovery.key");
     fs::write(shop.file("rest"), "").expect("written");
     shop.run("volume backup DATA");
@@ -291,12 +298,59 @@ fn a_dump_ends_with_its_container_and_a_load_begins_anew_after_a_kill_of_its_nod
     wait_for("the removal of the dump", || (!shop.file("../mesita/dump").exists()).then_some(()));
 }
 
+#[test]
+fn a_dump_outlasts_a_restart_and_commands_that_meet_it_wait_or_cancel_it() {
+    let dump = "cat /data/customers; if mv /data/slow /data/dumping; then sleep 1000; fi";
+    let mut backup = dumping(dump, "cat >/data/customers");
+    backup["verify"] = json!(false);
+    let Some(shop) = Shop::start(Some(backup)) else { return };
+    shop.run("volume backup-key recovery.key");
+    let begin_slow_dump = || {
+        fs::write(shop.file("slow"), "").expect("written");
+        shop.run("volume backup DATA -d");
+        wait_for("the dump", || fs::remove_file(shop.file("dumping")).ok());
+    };
+    begin_slow_dump();
+    let mut second = shop.folder.command(&["--addr", &shop.node.master(), "volume", "backup", &shop.volume]);
+    let mut second = second.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("started");
+    let mut said = BufReader::new(second.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    assert!(said.any(|line| line.contains("waiting for the backup")));
+    shop.run("restart db");
+    assert!(second.wait().expect("ended").success(), "{:?}", Vec::from_iter(said));
+    assert_eq!(shop.run("volume backups -q"), "1\n2\n");
+
+    fs::write(shop.file("customers"), "").expect("written");
+    begin_slow_dump();
+    assert!(shop.run("volume restore DATA --yes").contains("this cancels the backup"));
+    assert_eq!(shop.text("customers"), "Ada Lovelace");
+
+    begin_slow_dump();
+    shop.run("down --volumes");
+    shop.refuses("volume transfers 5", "was cancelled: its service was removed");
+    assert_eq!(engine("GET", &format!("/volumes/{}", shop.volume), b"").0, 404);
+}
+
+#[test]
+fn a_store_that_never_answers_holds_up_no_local_backup_and_no_restore() {
+    let Some(shop) = Shop::with_backup() else { return };
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    set_secret(&shop.node, "backup/s3", LOGIN);
+    let address = silent.local_addr().expect("bound");
+    shop.run(&format!("volume backup DATA -d --pause --to s3://backups --s3-endpoint http://{address}"));
+    let _connection = silent.accept().expect("the upload");
+    fs::write(shop.file("customers"), "Grace Hopper").expect("written");
+    shop.run("volume backup DATA");
+    fs::remove_file(shop.file("customers")).expect("removed");
+    shop.run("volume restore DATA --yes");
+    assert_eq!(shop.text("customers"), "Grace Hopper");
+    assert!(shop.run("volume transfers").contains("the store is slow, or does not answer"));
+}
+
 impl Shop {
     /// A shop with a backup in a bucket, and the command that restores its cluster from there.
-    fn with_bucket(mut backup: Value) -> Option<(Self, Seaweed, String)> {
+    fn with_bucket(backup: Value) -> Option<(Self, Seaweed, String)> {
         let store = Seaweed::start()?;
-        (backup["to"], backup["s3_endpoint"], backup["keep"]) =
-            (json!("s3://backups/shop"), json!(store.endpoint), json!(1));
+        let backup = in_bucket(backup, &store);
         let shop = Self::start(None)?;
         shop.inside("echo kept >/unnamed/file");
         for line in
@@ -322,31 +376,53 @@ impl Shop {
     }
 }
 
+fn in_bucket(mut backup: Value, store: &Seaweed) -> Value {
+    backup["to"] = json!("s3://backups/shop");
+    backup["s3_endpoint"] = json!(store.endpoint);
+    backup["keep"] = json!(1);
+    backup
+}
+
 /// The keys of the objects of the only cluster. Its state comes last.
 fn objects_of_cluster(store: &Seaweed) -> Vec<String> {
     store.keys_in(&store.keys_in("shop/cluster")[0])
 }
 
 #[test]
-fn a_lost_cluster_loads_a_dump_with_the_files_and_secrets_of_its_service() {
-    let load = "cat /motto /run/secrets/password && cat >/data/customers";
-    let Some(shop) = lose_and_restore(dumping("cat /data/customers", load)) else { return };
-    assert_eq!(shop.inside("cat /motto /run/secrets/password"), "never lose a rowopen sesame");
+fn a_lost_cluster_loads_its_last_whole_dump_with_the_command_of_that_time_and_the_secrets_of_today() {
+    let load = "cat /motto /run/secrets/password >/data/settings && cat >/data/customers";
+    let change = |shop: &Shop, store: &Seaweed| {
+        let mut backup = in_bucket(dumping("echo another format", "cat >/data/other"), store);
+        backup["verify"] = json!(false);
+        save(&shop.folder, Some(backup));
+        fs::write(shop.folder.path().join("password"), ", swordfish").expect("written");
+        shop.run("deploy");
+        shop.run("volume backup DATA");
+        let newest = shop.listed("backups")[2]["file"]["name"].take();
+        let key = format!("shop/{}", newest.as_str().expect("a name"));
+        store.write(&key, store.read(&key).split_last().expect("an archive").1);
+    };
+    let Some((shop, said)) = lose_and_restore(dumping("cat /data/customers", load), change) else { return };
+    assert!(said.contains("is damaged") && said.contains("Trying the older backup 3"), "{said}");
+    assert_eq!(shop.text("settings"), "never lose a row, swordfish");
+    assert_eq!(shop.inside("cat /motto /run/secrets/password"), "never lose a row, swordfish");
 }
 
 #[test]
 fn a_lost_cluster_gets_the_unnamed_volumes_of_its_backups_back() {
-    let Some(shop) = lose_and_restore(json!({ "schedule": "0 0 29 2 *" })) else { return };
+    let Some((shop, _)) = lose_and_restore(json!({ "schedule": "0 0 29 2 *" }), |_, _| {}) else { return };
     assert_eq!(shop.inside("cat /unnamed/file"), "kept\n");
 }
 
 /// Restores a cluster from a copy of its bucket. Nothing may start on an empty volume meanwhile.
-fn lose_and_restore(backup: Value) -> Option<Shop> {
+/// Also returns what the restore of the volumes has said.
+fn lose_and_restore(backup: Value, last_change: fn(&Shop, &Seaweed)) -> Option<(Shop, String)> {
     let (mut shop, store, restore) = Shop::with_bucket(backup)?;
     let file = objects_of_cluster(&store).remove(0);
     let first_upload = store.read(&file);
     fs::write(shop.file("customers"), "Grace Hopper").expect("written");
     shop.run("volume backup DATA");
+    last_change(&shop, &store);
     shop.node.kill();
     assert!(file.contains("/file-") && store.read(&file) == first_upload, "it is not sent again");
     for key in store
@@ -390,7 +466,10 @@ fn lose_and_restore(backup: Value) -> Option<Shop> {
         shop.try_run("volume restore --lost --dry-run").ok().filter(|said| said.contains("two"))
     });
     assert_eq!(shop.folder.containers("db").len(), 0);
-    shop.run("volume restore --lost");
+    let shown = wait_for("the advice", || Some(shop.run("ps")).filter(|said| said.contains("mesita volume")));
+    assert!(shown.contains("volume restore --lost") && !shown.contains("volume rm"), "{shown}");
+    let said = shop.run("volume restore --lost");
+    assert!(!shop.run("cluster status").contains("diverged"));
     assert_eq!(
         engine("POST", &format!("{image}/tag?repo={}", shop.folder.name), b"").0,
         201,
@@ -398,7 +477,7 @@ fn lose_and_restore(backup: Value) -> Option<Shop> {
     );
     assert_eq!(shop.text("customers"), "Grace Hopper");
     assert!(shop.run("volume restore --lost").contains("nothing to restore"));
-    Some(shop)
+    Some((shop, said))
 }
 
 #[test]

@@ -65,6 +65,20 @@ pub(super) fn of_command(config: &Config, run: &ExecutorRun, info: &v1::TaskInfo
     LaunchSpec { environment: environment::of_command(config, run, info, &spec), ..spec }
 }
 
+/// The container that a command task would get, with its sandbox and its secrets below `work_dir`. No agent runs it.
+#[must_use]
+pub fn of_scratch_task(work_dir: &Path, info: &v1::TaskInfo) -> LaunchSpec {
+    let config = Config::new(work_dir.to_owned(), ([127, 0, 0, 1], 0).into(), Resources::default());
+    let run = ExecutorRun {
+        agent_id: AgentId::new(&info.agent_id.value),
+        framework: Arc::default(),
+        framework_id: FrameworkId::new("scratch"),
+        executor_id: ExecutorId::new("scratch"),
+        container_id: ContainerId::new("scratch"),
+    };
+    of_command(&config, &run, info)
+}
+
 /// The container of a task that a default executor runs. It lies in the sandbox of the executor.
 pub(super) fn of_group_task(
     config: &Config,

@@ -95,6 +95,7 @@ mod writes;
 pub use config::Config;
 pub use executor_token::TokenKey;
 pub use io::{ConnId, Effect, Input, ReplyId};
+pub use launch_specs::of_scratch_task;
 pub use metrics::AgentMetrics;
 pub use operator_io::{
     ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SessionCommand,

@@ -20,6 +20,7 @@ pub(crate) enum Kind {
     Release,
     Service,
     Job,
+    Record,
 }
 
 /// Identifies an incident for all leaders: its kind, and the name of what it concerns.
@@ -39,6 +40,8 @@ pub(crate) struct Observation {
     pub(crate) problems: BTreeMap<Incident, Problem>,
     /// Whether the service framework has not answered.
     pub(crate) lacks_services: bool,
+    /// Whether a record of operations cannot be read. The problems that it has named may go on.
+    pub(crate) lacks_records: bool,
 }
 
 /// The problems that one leader has seen lately.
@@ -48,6 +51,7 @@ pub(crate) struct Incidents {
     /// Since when the leader observes, and since when it knows the services without a gap.
     observed_since: Option<Mono>,
     services_since: Option<Mono>,
+    lacks_records: bool,
     now: Mono,
 }
 
@@ -62,7 +66,7 @@ impl Kind {
     /// and exceeds the time in which a new leader learns what the registry does not record.
     fn recovery_period(self) -> Duration {
         Duration::from_secs(match self {
-            Self::Copy | Self::Backup | Self::Archive | Self::Release | Self::Job => 0,
+            Self::Copy | Self::Backup | Self::Archive | Self::Release | Self::Job | Self::Record => 0,
             Self::Machine => 10,
             Self::Link | Self::Certificate | Self::Service => 60,
             Self::Disk => 300,
@@ -83,6 +87,7 @@ impl Incident {
             Kind::Certificate => format!("the certificate {name} was not renewed"),
             Kind::Release => format!("release {name} has failed"),
             Kind::Service => format!("the service {name} is down"),
+            Kind::Record => format!("the record {name} cannot be read"),
             Kind::Job => format!("the job {name} has failed"),
         }
     }
@@ -91,6 +96,7 @@ impl Incident {
 impl Incidents {
     pub(crate) fn update(&mut self, observation: Observation, now: Mono) {
         self.now = now;
+        self.lacks_records = observation.lacks_records;
         self.observed_since.get_or_insert(now);
         self.services_since = self.services_since.or(Some(now)).filter(|_| !observation.lacks_services);
         self.recent.retain(|incident, recent| now.since(recent.last_seen) < incident.0.recovery_period());
@@ -111,6 +117,9 @@ impl Incidents {
 
     /// Whether an incident is over, which an earlier leader may have announced.
     pub(crate) fn is_over(&self, incident: &Incident) -> bool {
+        if self.lacks_records && matches!(incident.0, Kind::Copy | Kind::Backup | Kind::Archive) {
+            return false;
+        }
         let since = if incident.0 == Kind::Service { self.services_since } else { self.observed_since };
         since.is_some_and(|since| self.now.since(since) >= incident.0.recovery_period())
             && !self.recent.contains_key(incident)

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mesita_api::cluster_backups::{ClusterBackup, RECORD_KEY};
 use mesita_api::cluster_documents::{Availability, BrokenLink, ClusterStatus};
-use mesita_api::copies::CopyState;
 use mesita_api::ingress::Certificate;
 use mesita_api::node_health::{CertificateStatus, Level, NodeHealth};
 use mesita_api::projects::Verdict;
 use mesita_api::task_labels::ONE_OFF;
-use mesita_api::transfers::Transfer;
-use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
+use mesita_api::volume_record::VolumeRecord;
 use mesita_base::time::Timestamp;
+use mesita_controllers::Records;
 use mesita_definitions::jobs::failed_run;
 use mesita_definitions::listed::readable_part;
 use mesita_definitions::{AppSpec, ProjectRecord, ReleaseOrder, State, shown_release};
@@ -104,20 +102,22 @@ impl Observation {
             }
         }
         state.projects().by_group().values().for_each(|project| self.add_releases(project));
-        for backup in
-            ClusterBackup::parse_all(state.operations().records().get(RECORD_KEY).map(|text| text.as_str()))
-        {
+        let records = Records::of(state);
+        for backup in records.cluster_backups() {
             let Some(failure) = &backup.failure else { continue };
             self.add(Kind::Backup, &format!("the cluster to {}", backup.store()), failure);
         }
-        for (key, text) in state.operations().records() {
-            let Some(name) = key.strip_prefix(KEY_PREFIX) else { continue };
-            self.add_volume(name, &VolumeRecord::parse(text).unwrap_or_default());
+        for (name, record) in records.volume_records() {
+            self.add_volume(name, record);
+        }
+        for (key, problem) in records.unreadable() {
+            self.add(Kind::Record, key, problem);
+            self.lacks_records = true;
         }
     }
 
     pub(super) fn add_volume(&mut self, name: &str, record: &VolumeRecord) {
-        let diverged = record.copies.iter().find(|copy| copy.state == CopyState::Diverged);
+        let diverged = record.diverged_copies().next();
         let diverged = diverged.map(|copy| format!("the one on {} has diverged", copy.machine.name));
         if let Some(problem) = record.conflict(name).or(diverged) {
             self.add(Kind::Copy, name, &format!("{problem}; see `mesita volume copies {name}`"));
@@ -163,7 +163,10 @@ impl Observation {
             let delay = if service.status == "deploying" { DEPLOYMENT_DELAY } else { RESTART_DELAY };
             let delay = if transferred.contains(id) { TRANSFER_DELAY } else { delay };
             let reason = service.blocked.as_ref().or_else(|| service.reasons.last());
-            let reason = reason.map_or("no instance works", String::as_str);
+            let mut reason = reason.map_or("no instance works", String::as_str).to_owned();
+            if let Some(remedy) = &service.remedy {
+                reason += &format!(": {remedy}");
+            }
             self.add_delayed(Kind::Service, id, &format!("{reason}; see `mesita explain {id}`"), delay);
         }
     }
@@ -181,6 +184,7 @@ struct ServiceSummary {
     healthy: Option<u64>,
     reasons: Vec<String>,
     blocked: Option<String>,
+    remedy: Option<String>,
 }
 
 fn is_one_off(id: &str, state: &State) -> bool {
@@ -190,8 +194,12 @@ fn is_one_off(id: &str, state: &State) -> bool {
 
 /// The services that an open transfer has stopped.
 fn transferred_services(state: &State) -> BTreeSet<String> {
-    let all = state.operations().records().values().flat_map(|text| serde_json::from_str::<Transfer>(text));
-    all.filter(|one| one.phase.is_open() && one.stopped.is_some()).flat_map(|one| one.services).collect()
+    let records = Records::of(state);
+    records
+        .open_transfers()
+        .filter(|one| one.stopped.is_some())
+        .flat_map(|one| one.services.clone())
+        .collect()
 }
 
 /// The first and the last moment of the first certificate in a chain.

@@ -393,6 +393,18 @@ pub trait MarathonApi: Send + Sync {
         self.call_from(request, principal, Origin::default()).await
     }
 
+    /// Like [`Self::call_from`], for the beginning of a restore or a verification that loads its dump with this command.
+    #[doc(hidden)]
+    async fn call_with_load(
+        &self,
+        _request: marathon::Request,
+        _load: String,
+        _principal: Principal,
+        _origin: Origin,
+    ) -> Result<marathon::Response, marathon::MarathonError> {
+        Err(marathon::MarathonError::NotImplemented("this API takes no command for the load".to_owned()))
+    }
+
     /// The events from now on: those of the given types, or all if there are none. The stream ends if `client` reads
     /// too slowly, or when the master no longer leads.
     async fn events(

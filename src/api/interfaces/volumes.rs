@@ -9,6 +9,7 @@ use crate::ApiError;
 use crate::archives::ArchiveId;
 use crate::autoscaling::RequestCounts;
 use crate::copies::VolumeClaim;
+use crate::dumps::LoadSettings;
 use crate::secrets::SecretValue;
 use crate::transfers::FileAccess;
 use crate::volume_orders::{OrderState, TransferError, VolumeOrder};
@@ -35,6 +36,21 @@ pub trait NodeWorkers: Send + Sync {
         _keys: Vec<SecretValue>,
     ) -> OrderState {
         OrderState::Failed(TransferError::lasting("these workers know no encrypted archives"))
+    }
+
+    /// The same for an order that reads an archive, which may be a dump.
+    #[doc(hidden)]
+    async fn order_with_load_settings(
+        &self,
+        order: VolumeOrder,
+        login: Option<SecretValue>,
+        keys: Vec<SecretValue>,
+        _settings: LoadSettings,
+    ) -> OrderState {
+        match order.key_secrets() {
+            [] => self.order(order, login).await,
+            _ => self.order_with_keys(order, login, keys).await,
+        }
     }
 
     /// The requests that the ingress beside an agent has answered, and the id of that node.

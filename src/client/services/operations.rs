@@ -1,6 +1,8 @@
 //! A client for the operations that the cluster carries through: transfers of volumes, migrations and rebalancing.
 
-use std::collections::BTreeSet;
+mod waiting;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -39,6 +41,8 @@ pub struct OperationClient {
     services: MarathonClient,
     client: HttpClient,
     has_answered: Arc<AtomicBool>,
+    /// The command with which the transfers of this client load their dumps.
+    load: Option<String>,
 }
 
 /// What the cluster lists about backups. Earlier versions leave some members out.
@@ -53,6 +57,12 @@ pub struct BackupList {
     pub removals: Vec<u64>,
     /// The numbers of the backups whose declared verifications have no result yet.
     pub verifying: Vec<u64>,
+    /// The numbers of the backups whose node is down, or whose store has no login.
+    pub out_of_reach: Vec<u64>,
+    /// A warning for each volume whose dump has never been loaded, by its name.
+    pub unloaded: BTreeMap<String, String>,
+    /// A warning for each record that the leader cannot read, by its key. The lists may lack its backups.
+    pub unreadable: BTreeMap<String, String>,
     /// The backups of the cluster's own state, a list of [`ClusterSchedule`]. One of a later version must not hide the rest.
     pub cluster: Value,
 }
@@ -86,6 +96,12 @@ impl JointTransfers {
     }
 }
 
+enum Beginning {
+    Begun(Box<JointTransfers>),
+    /// Something else goes on, after which the same request may succeed.
+    Busy(ClientError),
+}
+
 enum WriteRequest {
     Post(Value),
     Put(Value),
@@ -106,7 +122,14 @@ impl OperationClient {
             services: MarathonClient::new(target)?,
             client: target.client()?,
             has_answered: Arc::default(),
+            load: None,
         })
+    }
+
+    /// A client whose restores and verifications load their dumps with this command.
+    #[must_use]
+    pub fn with_load(&self, load: Option<String>) -> Self {
+        Self { load, ..self.clone() }
     }
 
     /// The name of a volume in the cluster. In a project, users may type the one of the compose file.
@@ -127,8 +150,27 @@ impl OperationClient {
 
     /// The same for a request that may begin several, as the restore of replicas does. They end together.
     pub async fn begin_joint(&self, request: &TransferRequest, is_dry_run: bool) -> Result<JointTransfers> {
-        self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), WriteRequest::Post(json!(request)))
-            .await
+        match self.try_begin(request, is_dry_run).await? {
+            Beginning::Begun(transfers) => Ok(*transfers),
+            Beginning::Busy(refusal) => Err(refusal),
+        }
+    }
+
+    async fn try_begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Beginning> {
+        let path = format!("{TRANSFERS_PATH}?dryRun={is_dry_run}");
+        let mut body = json!(request);
+        if let Some(load) = &self.load {
+            body["load"] = json!(load);
+        }
+        let ask = || async {
+            let reply = self.client.post(&path, &body).await?;
+            let is_conflict = reply.status() == 409;
+            match self.services.check(reply) {
+                Err(refusal) if is_conflict => Ok(Beginning::Busy(refusal)),
+                answer => Ok(Beginning::Begun(typed(answer?)?)),
+            }
+        };
+        self.through_election(ask).await
     }
 
     /// The id of the service with replicas that a user means, if the name is not that of a volume.
@@ -171,9 +213,13 @@ impl OperationClient {
         }
     }
 
-    /// Cancels a transfer.
-    pub async fn cancel(&self, number: u64) -> Result<()> {
-        self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
+    /// Cancels a transfer, and returns it. `None` if the cluster has discarded an unreadable record with this number instead.
+    pub async fn cancel(&self, number: u64) -> Result<Option<Transfer>> {
+        let answer = self.change(&format!("{TRANSFERS_PATH}/{number}"), WriteRequest::Delete).await?;
+        if member(answer, "discarded")? {
+            return Ok(None);
+        }
+        self.follow(number, |_| {}).await.map(Some)
     }
 
     /// The backups and their schedules.
@@ -306,9 +352,9 @@ impl OperationClient {
     }
 
     /// Repeats a request while the cluster has no leader. A cluster that does not answer is an error at once.
-    async fn through_election<F>(&self, ask: impl Fn() -> F) -> Result<Value>
+    async fn through_election<T, F>(&self, ask: impl Fn() -> F) -> Result<T>
     where
-        F: Future<Output = Result<Value>>,
+        F: Future<Output = Result<T>>,
     {
         let mut attempts = 1;
         loop {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_api::backup_policy::{BACKUPS, BackupPolicy};
+use mesita_api::backup_policy::BACKUPS;
 use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy, UpdateOrder};
 use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use serde_json::json;
@@ -50,10 +50,16 @@ fn add_backups(draft: &mut Draft<'_>) {
     });
     let volumes =
         BTreeSet::from_iter(keys).into_iter().filter_map(|key| draft.context.project.volumes.get(key));
-    let policies = Vec::from_iter(volumes.flat_map(|volume| {
-        volume.backups.iter().map(|policy| BackupPolicy { volume: volume.name.clone(), ..policy.clone() })
-    }));
-    draft.labels.extend((!policies.is_empty()).then(|| (BACKUPS.to_owned(), json!(policies).to_string())));
+    let mut entries = Vec::new();
+    for volume in volumes {
+        for mut declared in volume.backups.iter().cloned() {
+            declared.policy.volume.clone_from(&volume.name);
+            entries.push(declared.to_label_entry());
+        }
+    }
+    if !entries.is_empty() {
+        draft.labels.insert(BACKUPS.to_owned(), json!(entries).to_string());
+    }
 }
 
 #[cfg(test)]

@@ -160,26 +160,31 @@ impl View {
                 && one.volumes == transfer.names()
                 && (one.file.is_encrypted(), one.file.is_dump()) == (file.is_encrypted(), file.is_dump())
         };
+        // Later backups may have passed a slow upload.
+        let position = record.backups.partition_point(|other| other.number < transfer.number);
         // A second empty backup is no all-clear.
-        let previous_bytes = match record.backups.iter().rfind(is_comparable) {
+        let previous_bytes = match record.backups[..position].iter().rfind(is_comparable) {
             Some(previous) if previous.has_shrunk() => previous.previous_bytes,
             previous => previous.map(|one| one.bytes),
         };
-        record.backups.push(Backup {
-            number: transfer.number,
-            time: transfer.released.unwrap_or(transfer.started),
-            volumes: transfer.names(),
-            bytes: transfer.bytes.unwrap_or(0),
-            file: file.clone(),
-            is_scheduled: *is_scheduled,
-            schedule: *schedule,
-            is_of_earlier_volume,
-            is_of_old_copy: volume.is_old_copy,
-            removal_failure: None,
-            previous_bytes,
-            verified: None,
-            verification_failure: None,
-        });
+        record.backups.insert(
+            position,
+            Backup {
+                number: transfer.number,
+                time: transfer.released.unwrap_or(transfer.started),
+                volumes: transfer.names(),
+                bytes: transfer.bytes.unwrap_or(0),
+                file: file.clone(),
+                is_scheduled: *is_scheduled,
+                schedule: *schedule,
+                is_of_earlier_volume,
+                is_of_old_copy: volume.is_old_copy,
+                removal_failure: None,
+                previous_bytes,
+                verified: None,
+                verification_failure: None,
+            },
+        );
         let unneeded = own.map(|at| expired(record, &record.schedules[at])).unwrap_or_default();
         // The cluster may be lost before its bucket has a state that knows the new backup.
         let is_last_known = |backup: &Backup| {

@@ -25,6 +25,8 @@ use crate::{Command, Turn, View};
 pub(super) struct CopyProgress {
     /// The volumes whose records may differ from their places.
     pub(super) unchecked: BTreeSet<String>,
+    /// The keys of the unreadable records that are in the log.
+    logged_unreadable: BTreeSet<String>,
     /// The warnings of each volume that are in the log.
     logged: BTreeMap<String, Vec<String>>,
 }
@@ -58,8 +60,14 @@ pub(super) fn break_history(record: &mut VolumeRecord, rivals: CopyState) {
 impl CopyProgress {
     /// Brings the records of changed volumes in line with their places. Logs their new warnings, and has them surveyed.
     pub(super) fn advance(&mut self, turn: &mut Turn<'_>, surveys: &mut Surveys) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
-
+        let view = turn.view;
+        let now = turn.now;
+        self.logged_unreadable.retain(|key| view.records().unreadable.contains_key(key));
+        for (key, problem) in view.records().unreadable() {
+            if self.logged_unreadable.insert(key.to_owned()) {
+                turn.commands.push(Command::WarnOperator(problem.to_owned()));
+            }
+        }
         let mut draft = RecordsDraft::new(view.state());
         for name in self.unchecked.clone() {
             let is_recorded = view.records().volumes.contains_key(&name) || view.transfer_of(&name).is_some();
@@ -262,6 +270,9 @@ impl View {
 
     /// Why no instance may start with a volume until the cluster knows its current copy.
     pub(super) fn copy_hold(&self, name: &str) -> Option<String> {
+        if let Some(problem) = self.records().unreadable_hold(name) {
+            return Some(problem.to_owned());
+        }
         let record = self.records().volumes.get(name).filter(|_| self.enforces_copies())?;
         if record.current.is_some() && self.home(name).is_none() {
             return Some(format!("the masters still record that the volume {name} was given up"));
@@ -300,10 +311,14 @@ impl View {
     /// Why the missing instances of an app have no copy to start on, and how the operator decides that. With
     /// `only_conflicts`, it leaves out what may end by itself.
     pub fn copy_reasons(&self, id: &str, only_conflicts: bool) -> Vec<String> {
-        if self.records().volumes.is_empty() || self.missing_ignoring_delay(id) == 0 {
+        let has_no_records = self.records().volumes.is_empty() && self.records().unreadable.is_empty();
+        if has_no_records || self.missing_ignoring_delay(id) == 0 {
             return Vec::new();
         }
         let reason = |name: String| {
+            if let Some(problem) = self.records().unreadable_hold(&name) {
+                return Some(problem.to_owned());
+            }
             let record = self.records().volumes.get(&name).filter(|_| self.transfer_of(&name).is_none())?;
             let problem =
                 self.copy_hold(&name).filter(|_| !only_conflicts || record.conflict(&name).is_some())?;
@@ -339,7 +354,26 @@ impl View {
         format!("{}{}{}", choice.unwrap_or_default(), self.other_ways(name), caution.unwrap_or_default())
     }
 
+    /// The advice for a volume that a restored cluster can get back from a backup. Every place that shows why its service
+    /// waits gives this one.
+    pub fn recovery_advice(&self, name: &str) -> Option<String> {
+        let record = self.records().volumes.get(name)?;
+        let machine = self.keeper(&record.current.as_ref()?.machine, record.role.as_ref());
+        let is_silent = !record.awaited.is_empty() && !self.is_reachable(&machine.agent_id);
+        // A new machine with the address of the old one ends the wait, and reports the copy as missing.
+        let is_gone = is_silent || record.has(CopyState::Missing);
+        let has_later_data = record.has(CopyState::Competing) || self.replica_advice(name).is_some();
+        if !is_gone || has_later_data || !self.is_lost(name) {
+            return None;
+        }
+        let backup = self.find_backup(name, None).ok().filter(|backup| !backup.is_of_earlier_volume)?;
+        Some(format!("`mesita volume restore --lost` starts from the backup of {}", backup.time.0))
+    }
+
     fn other_ways(&self, name: &str) -> String {
+        if let Some(advice) = self.recovery_advice(name) {
+            return advice;
+        }
         let backup = self.find_backup(name, None).map_or_else(
             |_| "the cluster knows no backup of it".to_owned(),
             |backup| format!("`mesita volume restore {name}` starts from the backup of {}", backup.time.0),

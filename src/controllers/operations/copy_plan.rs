@@ -112,7 +112,7 @@ impl View {
     ) -> Result<Transfer, MarathonError> {
         let chosen = self.copy_named(name, typed, true)?;
         let alone = VolumeGroup { volumes: vec![volume_named(name)], ..VolumeGroup::default() };
-        let mut group = match self.free_group(name, false) {
+        let mut group = match self.replaceable_group(name) {
             // The volume was given up, and no service has it.
             Err(MarathonError::NotFound(_)) => self.check_free(name).map(|()| alone)?,
             found => found?,

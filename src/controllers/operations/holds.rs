@@ -23,19 +23,15 @@ impl View {
 
     /// The ids of the apps that cannot start on some volumes now.
     pub fn held_services(&self) -> BTreeSet<String> {
-        self.holding_transfers().flat_map(|transfer| self.apps_of(transfer)).cloned().collect()
+        let of_transfers = self.holding_transfers().flat_map(|transfer| self.apps_of(transfer));
+        let of_unreadable = self.records().unreadable_volumes().flat_map(|name| self.apps_with_volume(name));
+        of_transfers.chain(of_unreadable).cloned().collect()
     }
 
     /// The instances that use the volumes of a transfer, and have not ended.
     pub(super) fn users_of<'a>(&'a self, transfer: &'a Transfer) -> impl Iterator<Item = InstanceView<'a>> {
         let statuses = self.apps_of(transfer).into_iter().flat_map(|id| self.statuses(id));
         statuses.filter(|status| !status.is_over && uses_any(status.instance, &transfer.volumes))
-    }
-
-    /// The open transfer of a volume, if it has one.
-    #[must_use]
-    pub fn transfer_of(&self, volume: &str) -> Option<&Transfer> {
-        self.records().open_transfers().find(|transfer| transfer.has_volume(volume))
     }
 
     /// Why no instance may start with a volume now.

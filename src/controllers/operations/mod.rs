@@ -9,7 +9,8 @@
 //!    if the leader changes.
 //!
 //! `copies` records which copy of a volume is the current one, and `surveys` compares that with what the nodes have.
-//! `addresses` lets all records follow a machine to a new address.
+//! `addresses` lets all records follow a machine to a new address. `contention` decides between two transfers of one volume, and
+//! `unreadable_records` holds the volumes of a record that this version cannot read.
 //!
 //! All records share one revision. So `progress` lets the operations take turns, and waits for each update before the next one.
 
@@ -17,9 +18,12 @@ mod addresses;
 mod autoscaling;
 mod backups;
 mod cluster_backups;
+mod contention;
 mod copies;
 mod copy_plan;
 mod declared_backups;
+mod dump_proofs;
+mod dumps;
 mod holds;
 mod machines;
 mod migration;
@@ -36,6 +40,7 @@ mod transfer_orders;
 mod transfer_plan;
 mod transfer_updates;
 mod transfers;
+mod unreadable_records;
 mod verification;
 mod volume_groups;
 

@@ -159,6 +159,7 @@ impl Operations {
             Part::Schedules => self
                 .declared
                 .advance(view, agenda, turn.now)
+                .or_else(|| view.update_dump_proofs())
                 .or_else(|| view.update_cluster_backups(None, turn.now.wall))
                 .or_else(|| view.advance_verifications(turn.now.wall))
                 .or_else(|| view.advance_schedules(agenda, turn.now)),

@@ -1,6 +1,6 @@
 //! The records of operations in their parsed form, and drafts of their updates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::cluster_backups::{self, ClusterBackup};
 use mesita_api::copies::KnownCopy;
@@ -15,9 +15,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Scale;
+use super::dump_proofs::DumpProof;
+use super::unreadable_records::UnreadableRecord;
 
 /// The kinds of records. A key is one of these, a slash, and a name.
-const TRANSFER: &str = "transfer";
+pub(super) const TRANSFER: &str = "transfer";
+const LOAD: &str = "transfer-load";
+const DUMP_PROOFS: &str = "dump-proofs";
 const JOINT: &str = "joint-transfers";
 const CLEANUP: &str = "cleanup";
 const SCALE: &str = "scale";
@@ -47,34 +51,58 @@ pub struct Records {
     pub(super) migration: Option<Migration>,
     pub(super) rebalancing: Rebalancing,
     pub(super) cluster_backups: Vec<ClusterBackup>,
+    /// The commands that operators have given for the load of a dump, by the numbers of the open transfers.
+    pub(super) loads: BTreeMap<u64, String>,
+    /// By the names of the volumes that declare dumps.
+    pub(super) dump_proofs: BTreeMap<String, Vec<DumpProof>>,
+    /// By their keys. The other fields lack these records.
+    pub(super) unreadable: BTreeMap<String, UnreadableRecord>,
 }
 
 impl Records {
-    /// Takes over a record, or its removal. One that only a later version can read counts as missing.
+    /// Parses all records of a state.
+    pub fn of(state: &State) -> Self {
+        let mut records = Self::default();
+        for (key, text) in state.operations().records() {
+            records.take_over(key, Some(text));
+        }
+        records
+    }
+
+    /// Takes over a record, or its removal. A kind that only a later version knows is left to that version.
     pub fn take_over(&mut self, key: &str, text: Option<&str>) {
-        fn parse<T: DeserializeOwned>(text: Option<&str>) -> Option<T> {
-            serde_json::from_str(text?).ok()
+        self.unreadable.remove(key);
+        if let Err(error) = self.replace(key, text) {
+            self.unreadable
+                .insert(key.to_owned(), UnreadableRecord::new(key, text.unwrap_or_default(), &error));
         }
-        fn set<K: Ord, T: DeserializeOwned>(all: &mut BTreeMap<K, T>, key: K, text: Option<&str>) {
-            match parse(text) {
-                Some(value) => all.insert(key, value),
-                None => all.remove(&key),
-            };
-        }
+    }
+
+    /// After an error, the earlier value is gone, too.
+    fn replace(&mut self, key: &str, text: Option<&str>) -> serde_json::Result<()> {
         if let Some(name) = key.strip_prefix(KEY_PREFIX) {
             self.volumes.remove(name);
-            self.volumes.extend(text.and_then(VolumeRecord::parse).map(|record| (name.to_owned(), record)));
+            if let Some(text) = text {
+                self.volumes.insert(name.to_owned(), VolumeRecord::from_stored(text)?);
+            }
         }
         match key.split_once('/') {
-            Some((TRANSFER, number)) => set(&mut self.transfers, number.parse().unwrap_or(0), text),
-            Some((JOINT, first)) => set(&mut self.joint, first.to_owned(), text),
-            Some((CLEANUP, name)) => set(&mut self.cleanups, name.to_owned(), text),
-            Some((SCALE, id)) => set(&mut self.scales, id.to_owned(), text),
-            Some((MIGRATION, _)) => self.migration = parse(text),
-            Some((REBALANCING, _)) => self.rebalancing = parse(text).unwrap_or_default(),
-            _ if key == cluster_backups::RECORD_KEY => self.cluster_backups = ClusterBackup::parse_all(text),
-            _ => {}
+            Some((TRANSFER, number)) => replace_entry(&mut self.transfers, number.parse().unwrap_or(0), text),
+            Some((LOAD, number)) => replace_entry(&mut self.loads, number.parse().unwrap_or(0), text),
+            Some((JOINT, first)) => replace_entry(&mut self.joint, first.to_owned(), text),
+            Some((CLEANUP, name)) => replace_entry(&mut self.cleanups, name.to_owned(), text),
+            Some((SCALE, id)) => replace_entry(&mut self.scales, id.to_owned(), text),
+            Some((DUMP_PROOFS, name)) => replace_entry(&mut self.dump_proofs, name.to_owned(), text),
+            Some((MIGRATION, _)) => replace_value(&mut self.migration, text),
+            Some((REBALANCING, _)) => replace_value(&mut self.rebalancing, text),
+            _ if key == cluster_backups::RECORD_KEY => replace_value(&mut self.cluster_backups, text),
+            _ => Ok(()),
         }
+    }
+
+    /// What the buckets have of the cluster.
+    pub fn cluster_backups(&self) -> &[ClusterBackup] {
+        &self.cluster_backups
     }
 
     /// Whether a key is that of a record of the autoscaler.
@@ -89,7 +117,8 @@ impl Records {
         of_transfer.unwrap_or_else(|| Vec::from_iter(key.strip_prefix(KEY_PREFIX).map(str::to_owned)))
     }
 
-    pub(super) fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
+    /// The transfers that have not ended.
+    pub fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
         self.transfers.values().filter(|transfer| transfer.phase.is_open())
     }
 
@@ -137,12 +166,34 @@ impl Records {
     }
 }
 
+fn replace_entry<K: Ord, T: DeserializeOwned>(
+    all: &mut BTreeMap<K, T>,
+    key: K,
+    text: Option<&str>,
+) -> serde_json::Result<()> {
+    all.remove(&key);
+    if let Some(text) = text {
+        all.insert(key, serde_json::from_str(text)?);
+    }
+    Ok(())
+}
+
+fn replace_value<T: DeserializeOwned + Default>(value: &mut T, text: Option<&str>) -> serde_json::Result<()> {
+    *value = T::default();
+    if let Some(text) = text {
+        *value = serde_json::from_str(text)?;
+    }
+    Ok(())
+}
+
 /// An update that is being put together. The last change of a record counts.
 #[derive(Debug)]
 pub(super) struct RecordsDraft {
     pub(super) update: OperationsUpdate,
     /// The records of volumes as they were, and as they become.
     volumes: BTreeMap<String, (VolumeRecord, VolumeRecord)>,
+    /// Those of them that cannot be read. A change would overwrite all that they say.
+    unreadable: BTreeSet<String>,
 }
 
 impl RecordsDraft {
@@ -150,7 +201,7 @@ impl RecordsDraft {
         let (revision, standby_agent_ids) =
             (state.operations().revision(), state.operations().standby_agent_ids().to_vec());
         let update = OperationsUpdate { revision, standby_agent_ids, ..OperationsUpdate::default() };
-        Self { update, volumes: BTreeMap::new() }
+        Self { update, volumes: BTreeMap::new(), unreadable: BTreeSet::new() }
     }
 
     pub(super) fn has_changes(&self) -> bool {
@@ -162,7 +213,7 @@ impl RecordsDraft {
     fn changed_volumes(&self) -> impl Iterator<Item = (&String, &VolumeRecord)> {
         let changed =
             self.volumes.iter().filter(|(_, (old, new))| old != new && !(old.is_empty() && new.is_empty()));
-        changed.map(|(name, (_, new))| (name, new))
+        changed.filter(|(name, _)| !self.unreadable.contains(*name)).map(|(name, (_, new))| (name, new))
     }
 
     /// The update. It removes the record of a volume that has nothing left.
@@ -195,12 +246,23 @@ impl RecordsDraft {
         self.set(JOINT, &numbers[0].to_string(), None::<&Vec<u64>>);
     }
 
+    pub(super) fn set_load(&mut self, transfer: u64, load: Option<&str>) {
+        self.set(LOAD, &transfer.to_string(), load.as_ref());
+    }
+
+    pub(super) fn put_dump_proofs(&mut self, volume: &str, proofs: &[DumpProof]) {
+        self.set(DUMP_PROOFS, volume, if proofs.is_empty() { None } else { Some(&proofs) });
+    }
+
     pub(super) fn remove_transfer(&mut self, number: u64) {
         self.set(TRANSFER, &number.to_string(), None::<&Transfer>);
     }
 
     /// The record of a volume with the changes of this draft, for further ones.
     pub(super) fn volume(&mut self, records: &Records, name: &str) -> &mut VolumeRecord {
+        if records.is_volume_unreadable(name) {
+            self.unreadable.insert(name.to_owned());
+        }
         &mut self
             .volumes
             .entry(name.to_owned())

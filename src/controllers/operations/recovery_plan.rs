@@ -11,6 +11,7 @@ use crate::{KnownAgent, View};
 impl View {
     pub(super) fn recovery_plan(&self) -> RecoveryPlan {
         let mut plan = RecoveryPlan::default();
+        plan.warnings.extend(self.records().unreadable().map(|(_, problem)| problem.to_owned()));
         let lost: Vec<&String> = self.records().volumes.keys().filter(|name| self.is_lost(name)).collect();
         if lost.is_empty() {
             return plan;
@@ -69,7 +70,7 @@ impl View {
     }
 
     /// Set if another replica has later data for a lost volume. With its own backup, this one could become the primary.
-    fn replica_advice(&self, name: &str) -> Option<String> {
+    pub(super) fn replica_advice(&self, name: &str) -> Option<String> {
         let all = self.replica_volumes(name);
         let rank = |volume: &str| {
             (
@@ -106,9 +107,9 @@ impl View {
                 silent
                     .map(|one| format!("{} has not reported its copies of {name} yet; try again", one.name)),
             );
-            plan.problems.extend(
-                self.transfer_of(name).and_then(|_| self.check_free(name).err()).map(|busy| busy.to_string()),
-            );
+            if let Err(busy) = self.check_replaceable(name) {
+                plan.problems.push(busy.to_string());
+            }
             plan.problems.extend(record.has(CopyState::Competing).then(|| {
                 format!("a node has a copy of {name} that may be newer than its backups; see `mesita volume copies {name}`")
             }));

@@ -129,7 +129,7 @@ impl View {
         let Some(first) = names.first() else {
             return refused(format!("{} writes to no volume that fits {file}", app.id()));
         };
-        let group = self.free_group(first, false)?;
+        let group = self.replaceable_group(first)?;
         Ok(self.narrowed(group, |volume| names.contains(&volume.name)))
     }
 

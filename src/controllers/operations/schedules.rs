@@ -84,6 +84,7 @@ impl View {
         request: &ScheduleRequest,
         now: Timestamp,
     ) -> Result<RecordsDraft, MarathonError> {
+        self.check_record(volume)?;
         let problem = self
             .group_problem(&self.volume_group(volume, false)?)
             .or_else(|| Timetable::new(&request.cron, &request.time_zone).err());
@@ -127,7 +128,8 @@ impl View {
 
     /// A number that no schedule and no backup of the volume has, so that the new schedule inherits no archives.
     pub(super) fn unused_schedule_number(&self, volume: &str, record: &VolumeRecord) -> u32 {
-        let open = self.transfer_of(volume).and_then(|transfer| match transfer.purpose {
+        let open = self.records().open_transfers().filter(|transfer| transfer.has_volume(volume));
+        let open = open.filter_map(|transfer| match transfer.purpose {
             Purpose::Backup { schedule, .. } => schedule,
             _ => None,
         });

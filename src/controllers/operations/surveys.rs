@@ -293,10 +293,11 @@ impl View {
     /// Whether a transfer changes the copies of a volume on a machine now, and records that later. A removal may wait long for
     /// its machine, and a new volume on another one needs its stamp meanwhile.
     fn is_being_switched(&self, name: &str, machine: &Machine) -> bool {
-        self.transfer_of(name).is_some_and(|transfer| {
-            transfer.phase == Phase::Finishing
-                && (transfer.purpose != Purpose::RemoveCopy || transfer.to.host == machine.host)
-        })
+        self.records().unreadable_hold(name).is_some()
+            || self.transfer_of(name).is_some_and(|transfer| {
+                transfer.phase == Phase::Finishing
+                    && (transfer.purpose != Purpose::RemoveCopy || transfer.to.host == machine.host)
+            })
     }
 
     /// Whether the cluster has a place or a copy of a volume in its records.
@@ -418,6 +419,9 @@ impl View {
             CopyState::Moved if metadata.is_modified => CopyState::Diverged,
             state => state,
         };
+        if known.state == CopyState::Diverged {
+            known.since.get_or_insert(Time(now));
+        }
         (known.machine, known.stamp) = (machine.clone(), Some(metadata.stamp.clone()));
         (known.is_set_aside, known.contents) = (found.is_set_aside, metadata.contents);
     }

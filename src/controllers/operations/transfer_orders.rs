@@ -18,7 +18,7 @@ impl View {
         let images = Step::Pull(
             transfer.services.iter().filter_map(|id| self.app(id)).flat_map(plain_images).collect(),
         );
-        let load = self.load_command(transfer);
+        let load = self.single_load_command(transfer);
         let steps: Vec<(&Machine, Step)> = match (&transfer.purpose, is_final) {
             (Purpose::Move, false) => {
                 vec![(to, images), (from, Step::Send { to: to.agent_id.clone(), replaces, is_final })]
@@ -105,14 +105,6 @@ impl View {
             .iter()
             .filter(|volume| volume.role.is_some() || is_home(&volume.name) || may_replace(&volume.name));
         replaced.map(|volume| volume.name.clone()).collect()
-    }
-
-    /// The command that loads the dumps of a transfer's volume now, so that an operator can correct a wrong one. With several,
-    /// only the archive knows its own.
-    fn load_command(&self, transfer: &Transfer) -> Option<String> {
-        let schedules = &self.records().volumes.get(&transfer.volumes.first()?.name)?.schedules;
-        let mut all = schedules.iter().filter_map(|schedule| schedule.policy()?.load.as_ref());
-        all.next().filter(|first| all.all(|other| other == *first)).cloned()
     }
 
     /// The volumes of a transfer. Unless it names their sources, these are their current copies.

@@ -16,8 +16,6 @@ use super::records::RecordsDraft;
 use super::volume_groups::VolumeGroup;
 use crate::{AgentAvailability, KnownAgent, View};
 
-/// Most transfers at the same time. Each takes a thread and a connection on two nodes.
-const MAX_OPEN_TRANSFERS: usize = 16;
 /// Number of ended transfers whose records stay.
 const MAX_ENDED_TRANSFERS: usize = 50;
 /// Most characters of a volume's name in that of its backup.
@@ -81,7 +79,7 @@ impl View {
                 self.plan_backup(group, store, method, None, now)
             }
             TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
-                let group = self.free_group(volume, false)?;
+                let group = self.replaceable_group(volume)?;
                 let file = self.archive_to_restore(volume, *backup, file.as_ref())?;
                 let origin = self.check_origin(&file, std::slice::from_ref(volume), *refuses_other_volume)?;
                 let group = self.narrowed(group, |one| !only && !file.is_dump() || one.name == *volume);
@@ -202,6 +200,12 @@ impl View {
                 is_lost.then(|| format!("the backup {number} is {age} old, and lacks all later writes")),
             );
         }
+        if file.is_dump() && group.services.is_empty() {
+            warnings.push(
+                "no service has the volume, so the dump may be loaded with the settings and passwords of its time; deploy first"
+                    .to_owned(),
+            );
+        }
         let store = match file.store {
             BackupStore::Node { node, directory, .. } if node.is_empty() => {
                 BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
@@ -276,6 +280,7 @@ impl View {
             directory: None,
         };
         let store = self.usable_store(store.unwrap_or(&own))?;
+        self.check_no_slow_upload(volume, &store)?;
         let plain = volume
             .chars()
             .take(MAX_NAME_CHARACTERS)
@@ -299,7 +304,7 @@ impl View {
         let name = format!(
             "{}-{time}Z-{}{kind}.tar{suffix}",
             plain.collect::<String>(),
-            self.next_transfer_number()
+            self.records().next_transfer_number()
         );
         let purpose = Purpose::Backup {
             file: BackupFile { store, name },
@@ -312,10 +317,6 @@ impl View {
         Ok(self.new_transfer(purpose, group, machine.clone(), machine, now))
     }
 
-    fn next_transfer_number(&self) -> u64 {
-        self.records().transfers.last_key_value().map_or(1, |(number, _)| number + 1)
-    }
-
     pub(super) fn new_transfer(
         &self,
         purpose: Purpose,
@@ -325,7 +326,7 @@ impl View {
         now: Timestamp,
     ) -> Transfer {
         Transfer {
-            number: self.next_transfer_number(),
+            number: self.records().next_transfer_number(),
             purpose,
             volumes: group.volumes,
             services: group.services,
@@ -361,28 +362,6 @@ impl View {
             .filter(|one| !one.phase.is_open() && Some(one.number) != awaited);
         ended.skip(MAX_ENDED_TRANSFERS).for_each(|one| draft.remove_transfer(one.number));
         draft
-    }
-
-    pub(super) fn check_free(&self, volume: &str) -> Result<(), MarathonError> {
-        if let Some(open) = self.transfer_of(volume) {
-            let number = open.number;
-            return Err(MarathonError::Exists(format!(
-                "{open} goes on; wait for it, or end it with `mesita volume cancel {number}`"
-            )));
-        }
-        if self.records().open_transfers().count() >= MAX_OPEN_TRANSFERS {
-            return Err(MarathonError::Exists(format!(
-                "{MAX_OPEN_TRANSFERS} transfers go on, which is the limit; wait for one of them"
-            )));
-        }
-        Ok(())
-    }
-
-    /// The group of a volume, if a transfer of it can begin.
-    pub(super) fn free_group(&self, volume: &str, has_readers: bool) -> Result<VolumeGroup, MarathonError> {
-        let group = self.volume_group(volume, has_readers)?;
-        group.volumes.iter().try_for_each(|volume| self.check_free(&volume.name))?;
-        self.group_problem(&group).map_or(Ok(group), refused)
     }
 
     /// The machine with the data of a group, if it answers.

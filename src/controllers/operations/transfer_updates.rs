@@ -99,14 +99,20 @@ impl View {
             _ if transfer.is_source_lost => CopyState::Diverged,
             _ => CopyState::Replaced,
         };
+        // See `VolumeRecord::diverged_copies`.
+        let is_of_lost_cluster =
+            transfer.is_source_lost && former.as_ref().is_some_and(|former| record.awaits(&former.machine));
         if transfer.replaces_data() {
             let is_choice = transfer.purpose == Purpose::UseCopy;
             break_history(record, if is_choice { CopyState::Replaced } else { CopyState::Diverged });
         }
-        let (since, replaced_in) = (Some(Time(now)), Some(transfer.epoch));
+        let since = Some(Time(now));
         // Without records of copies, the reservation that a persistent volume leaves stands for its old copy.
         let former = former.filter(|_| self.has_copy_records() || role.is_none());
-        record.copies.extend(former.map(|former| KnownCopy { state, since, replaced_in, ..former }));
+        if let Some(former) = former {
+            let since = if is_of_lost_cluster { None } else { since };
+            record.copies.push(KnownCopy { state, since, replaced_in: Some(transfer.epoch), ..former });
+        }
         record.copies.retain(|copy| !is_gone(copy));
         if self.has_copy_records() {
             let (machine, stamp) = (transfer.to.clone(), volume.stamp.clone());
@@ -263,7 +269,7 @@ impl View {
     }
 
     /// Ends a transfer, and has the nodes remove what it leaves.
-    fn end_one(
+    pub(super) fn end_one(
         &self,
         mut transfer: Transfer,
         phase: Phase,
@@ -280,8 +286,14 @@ impl View {
             Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
             Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
             Purpose::Verify { backup, .. } => {
-                let cancelled = (phase == Phase::Cancelled).then(|| "it was cancelled".to_owned());
-                self.note_verification(*backup, transfer.problem.clone().or(cancelled), draft, now);
+                match (phase, &transfer.problem) {
+                    // The cluster has cancelled it, which says nothing about the backup.
+                    (Phase::Cancelled, Some(_)) => {}
+                    (Phase::Cancelled, None) => {
+                        self.note_verification(*backup, Some("it was cancelled".to_owned()), draft, now)
+                    }
+                    (_, problem) => self.note_verification(*backup, problem.clone(), draft, now),
+                }
                 None
             }
             Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
@@ -291,6 +303,10 @@ impl View {
         }
         unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
         self.note_backup(&transfer, draft, now);
+        self.note_loaded_dump(&transfer, draft);
+        if self.records().loads.contains_key(&transfer.number) {
+            draft.set_load(transfer.number, None);
+        }
         draft.put_transfer(&transfer);
     }
 

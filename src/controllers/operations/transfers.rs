@@ -21,6 +21,8 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
 use mesita_definitions::ids;
 
+use super::contention::is_slow_upload;
+use super::dumps::is_dumping;
 use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
 use super::surveys::Surveys;
@@ -33,6 +35,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A transfer fails after so long without progress. A machine that restarts is back by then.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// A backup lets other transfers pass after so long without progress in its store.
+const SLOW_STORE_DELAY: Duration = Duration::from_secs(10);
+/// A verification fails if it has read nothing of its archive after so long, because the volume's backups wait for it.
+const SILENT_VERIFICATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a dump waits for its service to become healthy. Then it is tried anyway: that data may be needed most.
+const DUMP_START_DELAY: Duration = Duration::from_secs(120);
 /// Stopped services start again after so long without progress, or after the shorter time if the order fails.
 const STOPPED_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const STOPPED_FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,6 +48,8 @@ const STOPPED_FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_INTERRUPTIONS: u32 = 3;
 /// It also fails when so many attempts of a phase have made progress and then failed.
 const MAX_BROKEN_ATTEMPTS: u32 = 20;
+/// The same for a dump, which may itself be what ends its service, for example by the memory that it takes.
+const MAX_BROKEN_DUMPS: u32 = 2;
 /// How long a transfer waits for a one-off task or the run of a job, before it stops any service.
 const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long the services may take to become healthy with their new data.
@@ -182,6 +192,13 @@ impl TransferWork {
             self.is_complete = true;
             return None;
         }
+        let stalled = now.mono.since(self.advanced_at);
+        if transfer.phase == Phase::Storing && stalled >= SLOW_STORE_DELAY && !is_slow_upload(transfer) {
+            return Some(view.let_others_pass(transfer));
+        }
+        if self.progress.is_none() && stalled < DUMP_START_DELAY && view.awaited_by_dump(transfer).is_some() {
+            return None;
+        }
         self.retry_at.take_if(|at| *at <= now.mono);
         match self.retry_at {
             Some(at) => agenda.wake_at(at),
@@ -249,11 +266,16 @@ impl Operations {
                 (Phase::Copying, Some(task)) => waiting(format!("waiting for the end of {task}")),
                 (_, Some(_)) => waiting(format!("stopping {}", transfer.services.join(", "))),
                 (Phase::Starting, _) => waiting(format!("starting {}", transfer.services.join(", "))),
-                _ => work.progress.clone(),
+                _ if work.progress.is_some() => work.progress.clone(),
+                _ => view
+                    .awaited_by_dump(transfer)
+                    .and_then(|id| waiting(format!("waiting until {id} is healthy"))),
             };
         let is_late =
             transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
+        let is_stalled = now.since(work.advanced_at) >= SLOW_STORE_DELAY;
         let late = match view.unstarted_service(transfer) {
+            _ if is_slow_upload(transfer) && is_stalled => transfer.problem.clone(),
             _ if !is_late => None,
             Some(id) => view.reasons(id, now).pop(),
             None => view.missing_primary(transfer),
@@ -370,8 +392,11 @@ impl View {
         {
             return Some(problem);
         }
-        let is_final =
-            |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
+        if let Some(id) = self.stopped_dump_service(transfer) {
+            return Some(format!("a dump needs its service, and {id} is stopped; start it"));
+        }
+        let max_attempts = if is_dumping(transfer) { MAX_BROKEN_DUMPS } else { MAX_BROKEN_ATTEMPTS };
+        let is_final = |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= max_attempts;
         if let Some(failure) = work.failure.as_ref().filter(is_final) {
             return Some(failure.reason.clone());
         }
@@ -394,7 +419,24 @@ impl View {
         if let Some(problem) = self.lasting_problem(transfer, work) {
             return Some(fail(problem));
         }
-        let (stalled, lost) = (now.mono.since(work.advanced_at), self.loss(transfer));
+        if self.has_lost_its_services(transfer) {
+            return Some(self.end_transfer(
+                transfer,
+                Phase::Cancelled,
+                Some("its service was removed"),
+                now.wall,
+            ));
+        }
+        let stalled = now.mono.since(work.advanced_at);
+        if matches!(transfer.purpose, Purpose::Verify { .. })
+            && work.progress.is_none()
+            && stalled >= SILENT_VERIFICATION_TIMEOUT
+        {
+            return Some(fail(
+                work.failure_reason().unwrap_or_else(|| "the store does not answer".to_owned()),
+            ));
+        }
+        let lost = self.loss(transfer);
         let patience = if work.failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
         let is_interrupted = lost.is_some() || stalled >= patience;
         let problem =
@@ -437,7 +479,7 @@ impl View {
         Some(format!("all replicas have the data now, but after {minutes} minutes, {problem}"))
     }
 
-    fn unstarted_service<'a>(&'a self, transfer: &'a Transfer) -> Option<&'a String> {
+    pub(super) fn unstarted_service<'a>(&'a self, transfer: &'a Transfer) -> Option<&'a String> {
         let users = self.users_of(transfer).filter(|status| !status.is_one_off());
         let lacks_user = |id: &&String| {
             // The other instances of an app with volumes for each may wait for anything.

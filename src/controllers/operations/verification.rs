@@ -69,13 +69,15 @@ impl View {
     pub(super) fn due_verifications(&self) -> Vec<(&str, &Backup, &BackupPolicy)> {
         let mut due = Vec::new();
         for (name, record, schedule) in self.schedules() {
-            let Some(policy) = schedule.policy().filter(|policy| policy.verifies()) else { continue };
+            let Some(declaration) = &schedule.declared else { continue };
+            let policy = &declaration.policy;
             let scheduled = record.backups.iter().rfind(|backup| schedule.has_made(backup));
             let mut in_store =
                 record.backups.iter().filter(|one| one.file.store.is_same(&schedule.schedule.store));
             let by_hand = in_store.next_back().filter(|last| !last.is_scheduled && !last.is_of_old_copy);
             for backup in by_hand.into_iter().chain(scheduled) {
-                if backup.verified.is_none() && backup.verification_failure.is_none() {
+                let is_untried = backup.verified.is_none() && backup.verification_failure.is_none();
+                if is_untried && (policy.verifies() || self.awaits_proof(backup, declaration)) {
                     due.push((name.as_str(), backup, policy));
                 }
             }

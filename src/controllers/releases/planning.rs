@@ -210,6 +210,7 @@ impl ReleaseDraft<'_> {
                 self.remove(&app);
             }
         }
+        self.warnings.extend(self.view.check_declared_dumps(&self.services())?);
         // Docker Compose leaves the services alone that the user has not selected.
         self.restart_followers(replaced, apply.stops_first);
         self.order.monitoring = self.monitoring(apply);

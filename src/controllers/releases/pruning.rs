@@ -122,6 +122,13 @@ impl Pruning {
     fn ask_agents(&mut self, turn: &mut Turn<'_>, number: u64) {
         let (view, now) = (turn.view, turn.now.mono);
         let Some(round) = self.rounds.get_mut(&number) else { return };
+        let removes_volumes = round.leftovers.all_volumes || !round.leftovers.volumes.is_empty();
+        // A backup would store what the removal has left so far.
+        if removes_volumes && view.takes_snapshot_in(&round.group) {
+            round.agents.values_mut().flatten().for_each(|at| *at = now.after(RETRY_INTERVAL));
+            round.deadline = now.after(ANSWER_TIMEOUT);
+            return;
+        }
         let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
         let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
         let stopped = round.stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);

@@ -80,7 +80,7 @@ pub struct DockerConfig {
 
 /// The containerizer for the docker tasks of one agent.
 pub struct DockerContainerizer {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
 }
 
 /// What the calls and background tasks of a containerizer share.

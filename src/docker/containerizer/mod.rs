@@ -86,3 +86,4 @@ pub use reap::{Orphan, Reaped, Reaper, remove as remove_own_container};
 pub use services::bridge_name;
 pub use task_container::TaskContainer;
 pub use volumes::data::EngineVolumes;
+pub use volumes::dumps::DumpLoad;

@@ -4,8 +4,12 @@
 mod commands;
 pub(super) mod creation;
 pub(super) mod data;
-mod dumps;
+mod declared_service;
+mod dump_files;
+pub(super) mod dumps;
 mod scratch;
+mod scratch_mounts;
+mod scratch_settings;
 pub(super) mod user_access;
 mod whole_output;
 

@@ -84,7 +84,30 @@ impl Services {
         let refusals = agents.iter().map(|agent| {
             refusal(app, agent.info, &own, &port_users).or_else(|| self.volume_refusal(app, agent.info))
         });
-        summary(refusals.collect::<Option<Vec<PlacementFailure>>>()?)
+        let failure = summary(refusals.collect::<Option<Vec<PlacementFailure>>>()?)?;
+        Some(self.lost_volume_failure(app).unwrap_or(failure))
+    }
+
+    /// Set if a service of a restored cluster waits for the backup of a volume.
+    #[must_use]
+    pub fn recovery_failure(&self, id: &str) -> Option<PlacementFailure> {
+        self.app(id).filter(|app| app.instances() > 0)?.named_volumes().find_map(|name| {
+            let advice = self.view().recovery_advice(name)?;
+            Some(PlacementFailure {
+                reason: format!("no node that answers has its volume {name}"),
+                remedy: format!("if the machine of {name} is lost, {advice}"),
+            })
+        })
+    }
+
+    /// Set if the data of a service is on a machine that does not answer. Nothing can move it from there.
+    fn lost_volume_failure(&self, app: &AppSpec) -> Option<PlacementFailure> {
+        let mut locations = app.named_volumes().filter_map(|name| self.state.volumes().get(name));
+        let lost = locations.find(|location| self.is_host_lost(&location.host))?;
+        Some(PlacementFailure {
+            reason: format!("its volume {} is on {}, which is down", lost.name, self.nodes.name(&lost.host)),
+            remedy: format!("if that machine is lost, {}", self.view().loss_advice(&lost.name)),
+        })
     }
 
     /// Why an agent that fulfils the `placement` of a service cannot run it: the data is on another machine.

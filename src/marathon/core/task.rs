@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use mesita_api::discovery::NETWORK_SCOPE;
+use mesita_api::dumps::LoadSettings;
 use mesita_api::kept_container::{CONTAINER_COUNT, CONTAINER_NUMBER};
 use mesita_api::marathon::{App, ResourceLimit, ResourceLimits};
 use mesita_api::resources::{Format, Resources};
 use mesita_api::task_labels::HEALTH;
 use mesita_api::v1;
+use mesita_api::volume_orders::VolumeOrder;
 use mesita_base::time::Timestamp;
 use mesita_base::variables::last_of_each;
 use mesita_definitions::{
@@ -15,11 +17,31 @@ use mesita_definitions::{
 };
 
 use super::secrets;
+use super::state::Services;
 use super::status_check::check_info;
 use super::task_container::{container, network_names};
 
 /// Longest key and value of a label that becomes a variable.
 const LABEL_LIMITS: (usize, usize) = (493, 512);
+
+impl Services {
+    /// How a node loads the archive of an order, if that is a dump. The tasks name their secrets, and lack the values.
+    #[must_use]
+    pub fn load_settings(&self, order: &VolumeOrder) -> Option<LoadSettings> {
+        let mut settings = self.view().load_commands(order)?;
+        for app in self.view().dump_services(&order.volumes.first()?.name) {
+            let instance = Instance {
+                task_id: format!("{}.load", ids::safe(app.id())),
+                agent_id: order.agent_id.clone(),
+                host: "localhost".to_owned(),
+                number: Some(1),
+                ..Instance::default()
+            };
+            settings.tasks.push(task_info(app, &instance, &app.resources, 1));
+        }
+        Some(settings)
+    }
+}
 
 /// Everything that the agent needs to run an instance. `volume_number` is in the names of the volumes that only this
 /// instance has.

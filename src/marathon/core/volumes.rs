@@ -144,6 +144,9 @@ impl Services {
                     "its volume {volume} is on {}, so it starts only there",
                     self.nodes.name(&location.host)
                 );
+                if let Some(advice) = self.view().recovery_advice(volume) {
+                    return format!("{reason}; if that machine is lost, {advice}");
+                }
                 // While an instance waits there, its own reason has the advice.
                 match self.is_host_lost(&location.host) && self.unreachable_reasons(id).is_empty() {
                     true => format!("{reason}; if that machine is lost, {}", self.view().loss_advice(volume)),
@@ -153,7 +156,7 @@ impl Services {
             .collect()
     }
 
-    fn is_host_lost(&self, host: &str) -> bool {
+    pub(super) fn is_host_lost(&self, host: &str) -> bool {
         self.nodes.have_names()
             && !self.nodes.iter().any(|(_, agent)| agent.is_reachable && agent.info.hostname == host)
     }

@@ -94,7 +94,10 @@ mod tests {
 
     fn ask(request: Request) -> (PendingRequest, Answer) {
         let (answer, answered) = oneshot::channel();
-        (PendingRequest { request, origin: Origin::default(), is_confined: false, answer }, answered)
+        (
+            PendingRequest { request, origin: Origin::default(), is_confined: false, load: None, answer },
+            answered,
+        )
     }
 
     fn removal(id: usize) -> Request {

@@ -48,6 +48,8 @@ pub(super) struct PendingRequest {
     pub(super) origin: Origin,
     /// The caller runs in a container and has no token, so it may change only ordinary containers.
     pub(super) is_confined: bool,
+    /// The command with which the requested transfer loads a dump.
+    pub(super) load: Option<String>,
     pub(super) answer: AnswerSender<Response>,
 }
 
@@ -368,7 +370,7 @@ impl ServiceLoop {
         let now = self.clock.now();
         let admitted =
             term.waiting_requests.admit(pending, now).and_then(|pending| term.changes.admit(pending));
-        let Some(PendingRequest { request, origin, is_confined, answer }) = admitted else { return };
+        let Some(PendingRequest { request, origin, is_confined, load, answer }) = admitted else { return };
         let changed_group = term.observers.has_readers().then(|| requests::changed_group(&request)).flatten();
         let project = origin.project.clone();
         let view = self.registry.view();
@@ -378,7 +380,12 @@ impl ServiceLoop {
         let posted = matches!(request, Request::PutApps { .. } | Request::Pods(_)).then_some(origin);
         let (core, address) = (&term.core, self.address.as_str());
         let context = RequestContext { state: view.service(), core, registry: &view, now, address };
-        let mut outcome = requests::answer(request, context);
+        let mut outcome = match (request, load) {
+            (Request::Operations(request), Some(load)) => {
+                requests::operations::answer(&request, Some(&load), context)
+            }
+            (request, _) => requests::answer(request, context),
+        };
         if let Some(confinement) = confinement {
             outcome = outcome.and_then(|answer| requests::confine(answer, confinement, context.state));
         }

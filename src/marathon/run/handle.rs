@@ -180,7 +180,9 @@ impl Handle {
         let call = |request: ProjectRequest| {
             let request = Request::Projects(request);
             let origin = origin.clone();
-            self.ask(move |answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer }))
+            self.ask(move |answer| {
+                LoopRequest::Call(PendingRequest { request, origin, is_confined, load: None, answer })
+            })
         };
         let ProjectRequest::Change { name, mut change, is_dry_run, author } = request else {
             return call(request).await;
@@ -215,6 +217,7 @@ impl Handle {
     async fn answer(
         &self,
         request: Request,
+        load: Option<String>,
         principal: Principal,
         origin: Origin,
     ) -> Result<Response, MarathonError> {
@@ -240,7 +243,7 @@ impl Handle {
         let is_plan =
             matches!(request, Request::Operations(OperationRequest::Migrate(MigrationRequest::Plan(_))));
         let response = self
-            .ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer }))
+            .ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, load, answer }))
             .await?;
         let Some(workers) = self.workers.as_deref().filter(|_| is_plan) else { return Ok(response) };
         let mut plan = serde_json::from_value(response.body)
@@ -264,15 +267,28 @@ impl MarathonApi for Handle {
         origin: Origin,
     ) -> Result<Response, MarathonError> {
         let Some(project) = origin.project.clone() else {
-            return self.answer(request, principal, origin).await;
+            return self.answer(request, None, principal, origin).await;
         };
         let access = || ProjectAccess::new(&project, self.registry.view().service());
         let listing = check_request(&request, &access())?;
-        let mut response = self.answer(request, principal, origin).await?;
+        let mut response = self.answer(request, None, principal, origin).await?;
         if let Some(listing) = listing {
             hide_others(&mut response.body, &listing, &access());
         }
         Ok(response)
+    }
+
+    async fn call_with_load(
+        &self,
+        request: Request,
+        load: String,
+        principal: Principal,
+        origin: Origin,
+    ) -> Result<Response, MarathonError> {
+        if let Some(project) = &origin.project {
+            check_request(&request, &ProjectAccess::new(project, self.registry.view().service()))?;
+        }
+        self.answer(request, Some(load), principal, origin).await
     }
 
     async fn events(&self, types: Vec<String>, client: IpAddr) -> Result<EventStream, MarathonError> {

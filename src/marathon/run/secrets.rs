@@ -125,7 +125,12 @@ pub(super) fn open(secrets: &Secrets, keys: &SecretKeys, name: &str) -> Result<S
 /// Replaces the names of secrets by their values, in the tasks that a call launches. The master refuses a task if a
 /// value is missing, and the framework tries again later.
 pub(super) fn add_values(call: &mut scheduler::Call, secrets: &Secrets, keys: &SecretKeys) {
-    for secret in launched_tasks(call).flat_map(secrets_of) {
+    launched_tasks(call).for_each(|task| add_task_values(task, secrets, keys));
+}
+
+/// Does that in one task.
+pub(super) fn add_task_values(task: &mut v1::TaskInfo, secrets: &Secrets, keys: &SecretKeys) {
+    for secret in secrets_of(task) {
         let Some(reference) = &secret.reference else { continue };
         match open(secrets, keys, &reference.name) {
             Ok(value) => *secret = with_value(value),

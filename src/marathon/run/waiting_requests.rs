@@ -163,6 +163,7 @@ mod tests {
             request,
             origin: Origin::default(),
             is_confined: false,
+            load: None,
             answer: oneshot::channel().0,
         }
     }

@@ -44,7 +44,7 @@ const MAX_MOUNT_BYTES: u64 = 100 << 20;
 
 /// Whether a backup of a project keeps the cluster in a bucket, which gets only what the masters have.
 fn returns_from_bucket(project: &Project) -> bool {
-    let mut policies = project.volumes.values().flat_map(|volume| &volume.backups);
+    let mut policies = project.volumes.values().flat_map(|volume| &volume.backups).map(|one| &one.policy);
     policies.any(|policy| policy.to.starts_with("s3://") && policy.cluster != Some(false))
 }
 

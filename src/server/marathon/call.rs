@@ -67,6 +67,11 @@ impl Call {
     pub(super) async fn answer(self, request: Request) -> Answer {
         Ok(success(&self.api.call_from(request, self.principal, self.origin).await?))
     }
+
+    /// The same for a transfer that loads its dump with this command.
+    pub(super) async fn answer_with_load(self, request: Request, load: String) -> Answer {
+        Ok(success(&self.api.call_with_load(request, load, self.principal, self.origin).await?))
+    }
 }
 
 impl FromRequest<Arc<dyn MarathonApi>> for Call {

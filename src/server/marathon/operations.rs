@@ -30,7 +30,11 @@ async fn answer(call: Call, request: OperationRequest) -> Answer {
 }
 
 fn body<T: DeserializeOwned>(call: &Call) -> Result<T, MarathonError> {
-    serde_json::from_value(call.json()?).map_err(|error| MarathonError::BadRequest(error.to_string()))
+    typed(call.json()?)
+}
+
+fn typed<T: DeserializeOwned>(value: serde_json::Value) -> Result<T, MarathonError> {
+    serde_json::from_value(value).map_err(|error| MarathonError::BadRequest(error.to_string()))
 }
 
 fn number(text: &str) -> Result<u64, MarathonError> {
@@ -39,9 +43,14 @@ fn number(text: &str) -> Result<u64, MarathonError> {
 }
 
 async fn begin(call: Call) -> Answer {
+    let mut members = call.json()?;
+    let load = members.as_object_mut().and_then(|members| members.shift_remove("load"));
     let request =
-        OperationRequest::Begin { request: body(&call)?, is_dry_run: call.query.flag("dryRun", false) };
-    answer(call, request).await
+        OperationRequest::Begin { request: typed(members)?, is_dry_run: call.query.flag("dryRun", false) };
+    match typed(load.unwrap_or_default())? {
+        Some(load) => call.answer_with_load(Request::Operations(request), load).await,
+        None => answer(call, request).await,
+    }
 }
 
 async fn show(Path(text): Path<String>, call: Call) -> Answer {

@@ -3,13 +3,14 @@
 use std::io::{Read, Write};
 use std::path::PathBuf;
 
+use mesita_api::dumps::LoadSettings;
 use mesita_api::interfaces::volumes::Connection;
-use mesita_api::transfers::{BackupFile, BackupStore, OTHER_VOLUME_REMEDY, Volume, other_volume_problem};
+use mesita_api::transfers::{BackupFile, BackupStore, OTHER_VOLUME_REMEDY, other_volume_problem};
 use mesita_api::volume_orders::{DataSize, TransferError, VolumeOrder};
 
-use super::Worker;
 use super::connections::Request;
 use super::steps::sum;
+use super::{Worker, uploads};
 use crate::{ProgressMeter, Result, Staging, archive, blocking, encryption, files, link, measure, s3};
 
 /// The secrets that come with an order.
@@ -17,6 +18,7 @@ pub(super) struct StoreAccess {
     pub(super) login: Option<String>,
     /// Public keys for an order that writes, and private ones for one that reads.
     pub(super) keys: String,
+    pub(super) load: LoadSettings,
 }
 
 /// The archive of an order.
@@ -66,14 +68,14 @@ impl Worker {
         &self,
         order: &VolumeOrder,
         file: &BackupFile,
-        StoreAccess { login, keys }: StoreAccess,
+        StoreAccess { login, keys, .. }: &StoreAccess,
         meter: &ProgressMeter,
     ) -> Result<OpenArchive> {
         let place = match (&file.store, order.peer()) {
             (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::BucketObject::new(
                 bucket,
                 &file.name,
-                &login.unwrap_or_default(),
+                login.as_deref().unwrap_or_default(),
                 meter,
             )?)),
             (_, Some(peer)) => {
@@ -81,30 +83,31 @@ impl Worker {
             }
             (_, None) => ArchivePlace::Here(self.archive_path(&order.agent_id, file)?),
         };
-        Ok(OpenArchive { place, keys: file.is_encrypted().then_some(keys) })
+        Ok(OpenArchive { place, keys: file.is_encrypted().then(|| keys.clone()) })
     }
 
     pub(super) async fn store(
         &self,
         order: &VolumeOrder,
-        OpenArchive { place, keys }: OpenArchive,
+        file: &BackupFile,
+        access: &StoreAccess,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        let snapshot = |volume: &Volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?));
-        let (snapshots, epoch, meter) =
-            (order.volumes.iter().map(snapshot).collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
-        let (roots, counter) =
-            (Vec::from_iter(snapshots.iter().map(|(_, place)| place.data.clone())), meter.clone());
+        // This comes before the first word to the store, which may never answer.
+        let snapshots = self.set_snapshots_aside(order).await?;
+        let OpenArchive { place, keys } = self.open_archive(order, file, access, meter).await?;
+        let roots = Vec::from_iter(snapshots.iter().map(|(_, place)| place.data.clone()));
+        let epoch = order.epoch;
+        let counter = meter.clone();
+        let meter = meter.clone();
         let size = move || -> Result<DataSize> {
             roots.iter().try_fold(DataSize::default(), |size, root| Ok(sum(size, measure(root, &counter)?)))
         };
-        let is_dump = order.file().is_some_and(BackupFile::is_dump);
+        let is_dump = file.is_dump();
         let write = move |to: &mut dyn Write| {
             // No other order may change or remove the snapshots meanwhile.
-            let locks = snapshots.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
-            if !locks.iter().all(Staging::is_installed) {
-                return Err(TransferError::lasting("the snapshot for the backup is gone"));
-            }
+            let _locks =
+                snapshots.iter().map(|(_, place)| uploads::lock(place, epoch)).collect::<Result<Vec<_>>>()?;
             let volumes: Vec<_> = snapshots.into_iter().map(|(name, place)| (name, place.data)).collect();
             let plain = |to: &mut dyn Write| archive::write_snapshots(&volumes, is_dump, to, &meter);
             let Some(keys) = keys else { return plain(to) };
@@ -125,6 +128,7 @@ impl Worker {
         from: OpenArchive,
         replaces: &[String],
         refuses_other_volume: bool,
+        load: &LoadSettings,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
         // An earlier attempt may still load a dump.
@@ -160,9 +164,10 @@ impl Worker {
         };
         let mut stagings = match manifest.format {
             #[cfg(feature = "docker")]
-            archive::DUMP_FORMAT => Box::pin(self.load_dump(order, stagings, meter)).await?,
+            archive::DUMP_FORMAT => Box::pin(self.load_dump(order, stagings, load, meter)).await?,
             #[cfg(not(feature = "docker"))]
             archive::DUMP_FORMAT => {
+                let _ = load;
                 return Err(TransferError::lasting("a dump needs a node with the feature `docker`"));
             }
             _ => stagings,

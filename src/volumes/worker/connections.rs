@@ -3,14 +3,14 @@
 use async_trait::async_trait;
 use mesita_api::interfaces::volumes::{Connection, OwnWorker};
 use mesita_api::transfers::{BackupFile, BackupStore, FileAccess};
-use mesita_api::volume_orders::{Step, TransferError, VolumeOrder};
+use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_base::id::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::Worker;
 use super::archives::StoreAccess;
 use super::copies::VolumeStore;
 use super::places::identity;
+use super::{SentOrder, Worker};
 use crate::link::{self, read_message, write_message};
 use crate::{ProgressMeter, Result, files};
 
@@ -21,9 +21,9 @@ const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// From a master: an order with the login for its store. The answer is its state.
-    Order(VolumeOrder, Option<String>),
+    Order(SentOrder, Option<String>),
     /// The same with the keys for its archive. A node that would write it in clear text cannot read this request.
-    OrderWithKeys(VolumeOrder, Option<String>, String),
+    OrderWithKeys(SentOrder, Option<String>, String),
     /// From a master: the agent of this order may connect. The answer is empty.
     Expect(VolumeOrder),
     /// From a master: the answer has the counters of the ingress, if it has answered.
@@ -117,15 +117,10 @@ impl Worker {
                 .await;
             }
             Request::Order(order, login) => {
-                write_message(
-                    &mut connection,
-                    &self.answer_order(order, StoreAccess { login, keys: String::new() }).await,
-                )
-                .await
+                write_message(&mut connection, &self.take_order(order, login, String::new()).await).await
             }
             Request::OrderWithKeys(order, login, keys) => {
-                write_message(&mut connection, &self.answer_order(order, StoreAccess { login, keys }).await)
-                    .await
+                write_message(&mut connection, &self.take_order(order, login, keys).await).await
             }
             Request::Expect(order) => {
                 self.jobs().expect(order);
@@ -136,6 +131,13 @@ impl Worker {
             }
         };
         written.map_err(link::broken)
+    }
+
+    async fn take_order(&self, sent: SentOrder, login: Option<String>, keys: String) -> OrderState {
+        match sent.load_settings() {
+            Ok(load) => self.answer_order(sent.order, StoreAccess { login, keys, load }).await,
+            Err(error) => OrderState::Failed(error),
+        }
     }
 
     /// The order that a master has announced, if the peer is the node of its agent.

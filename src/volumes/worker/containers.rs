@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use mesita_api::dumps::LoadSettings;
 use mesita_api::volume_orders::{DataSize, TransferError, VolumeOrder};
 use mesita_os::files;
 use serde::{Deserialize, Serialize};
@@ -78,6 +79,7 @@ impl Worker {
         order: &VolumeOrder,
         from: OpenArchive,
         command: Option<&str>,
+        load: &LoadSettings,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
         let name = self.hold_scratch(order).await?;
@@ -98,13 +100,15 @@ impl Worker {
         let (archive::Manifest { format, bytes, .. }, roots, locks) = unpacking.await?;
         let size = DataSize { bytes, ..DataSize::default() };
         if format == archive::DUMP_FORMAT {
-            return Box::pin(self.load_dump(order, locks, meter)).await.map(|_| size);
+            return Box::pin(self.load_dump(order, locks, load, meter)).await.map(|_| size);
         }
         if bytes == 0 && command.is_none() {
             return Err(TransferError::lasting("it has no data, so a healthy service would prove nothing"));
         }
         meter.begin("trying the service", 0);
-        let tried = self.0.engine.try_service(&name, &roots.into_iter().collect(), command).await;
+        let work = locks.first().ok_or_else(crate::error::unexpected)?.scratch_directory()?;
+        let tried =
+            Box::pin(self.0.engine.try_service(&name, &roots.into_iter().collect(), &work, command)).await;
         let released = self.release_containers(order).await;
         tried.and(released).map(|()| size)
     }

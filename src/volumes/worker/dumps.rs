@@ -5,9 +5,10 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesita_api::dumps::LoadSettings;
 use mesita_api::transfers::DumpCommands;
 use mesita_api::volume_orders::{DataSize, Step, TransferError, VolumeOrder};
-use mesita_docker::containerizer::EngineVolumes;
+use mesita_docker::containerizer::{DumpLoad, EngineVolumes};
 use mesita_os::files::private_directory;
 use tokio::sync::mpsc;
 
@@ -75,22 +76,30 @@ impl Worker {
         &self,
         order: &VolumeOrder,
         mut unpacked: Vec<Staging>,
+        settings: &LoadSettings,
         meter: &ProgressMeter,
     ) -> Result<Vec<Staging>> {
         let ([volume], Some(staging)) = (&order.volumes[..], unpacked.pop()) else {
             return Err(needs_one_volume());
         };
-        let (load, check) = match &order.step {
-            Step::Verify { load, command, .. } => (load.as_deref(), command.as_deref()),
-            Step::Fetch { load, .. } if volume.role.is_none() => (load.as_deref(), None),
+        let check = match &order.step {
+            Step::Verify { command, .. } => command.as_deref(),
+            Step::Fetch { .. } if volume.role.is_none() => None,
             _ => return Err(needs_one_volume()),
         };
         let (name, root) = (self.hold_scratch(order).await?, staging.incoming());
         let (directory, staging) = blocking(move || Ok((staging.take_dump()?, staging))).await?;
         let masters = self.0.cluster.get().and_then(|cluster| cluster.archives.as_deref());
         meter.begin("loading the dump", 0);
-        let mut loading =
-            Box::pin(self.0.engine.load_dump(&name, (&volume.name, &root), &directory, load, check, masters));
+        let load = DumpLoad {
+            container: &name,
+            volume: &volume.name,
+            root: &root,
+            directory: &directory,
+            settings,
+            check,
+        };
+        let mut loading = Box::pin(self.0.engine.load_dump(load, masters));
         let loaded = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut loading).await {
                 Ok(loaded) => break loaded,

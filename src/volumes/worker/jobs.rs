@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::transfers::Volume;
-use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
+use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -103,13 +103,19 @@ impl Jobs {
         Ok(receiver)
     }
 
-    /// Ends the work on these volumes for epochs below a limit.
+    /// Ends all work of an epoch, and what [`Self::end_before`] ends of earlier ones.
+    pub(super) fn end_transfer(&mut self, epoch: u64, volumes: &[Volume]) {
+        self.end_before(epoch + 1, volumes);
+        self.running.retain(|job| job.order.epoch != epoch || !matches!(job.order.step, Step::Store(_)));
+    }
+
+    /// Ends the work on these volumes for epochs below a limit. An upload goes on, because it has a snapshot of its own.
     pub(super) fn end_before(&mut self, limit: u64, volumes: &[Volume]) {
-        use mesita_api::volume_orders::Step::{Discard, Measure};
+        use mesita_api::volume_orders::Step::{Discard, Measure, Store};
 
         let ends = |epoch: u64, name: &str| epoch < limit && volumes.iter().any(|volume| volume.name == name);
         let is_ended = |order: &VolumeOrder| {
-            !matches!(order.step, Discard | Measure)
+            !matches!(order.step, Discard | Measure | Store(_))
                 && order.volumes.iter().any(|volume| ends(order.epoch, &volume.name))
         };
         self.running.retain(|job| !is_ended(&job.order));

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
 use mesita_api::autoscaling::RequestCounts;
+use mesita_api::dumps::LoadSettings;
 use mesita_api::interfaces::sessions::SessionStream;
 use mesita_api::interfaces::volumes::NodeWorkers;
 use mesita_api::secrets::SecretValue;
@@ -13,14 +14,40 @@ use mesita_api::transfers::FileAccess;
 use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
 use serde::de::DeserializeOwned;
 
-use super::Worker;
 use super::connections::Request;
+use super::{SentOrder, Worker};
 use crate::{Result, link};
 
 /// How long a node may take to answer. It reports the progress of an order much sooner.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Worker {
+    async fn send_order(
+        &self,
+        order: VolumeOrder,
+        login: Option<SecretValue>,
+        keys: Vec<SecretValue>,
+        settings: Option<LoadSettings>,
+    ) -> OrderState {
+        let sent = SentOrder::new(order.clone(), settings);
+        let text = |secret: SecretValue| String::from_utf8_lossy(secret.bytes()).into_owned();
+        let request = match order.key_secrets() {
+            [] => Request::Order(sent, login.map(text)),
+            _ => Request::OrderWithKeys(
+                sent,
+                login.map(text),
+                keys.into_iter().map(|key| text(key) + "\n").collect(),
+            ),
+        };
+        let asking = async {
+            if let Some(peer) = order.peer() {
+                self.ask::<()>(peer, Request::Expect(order.clone())).await?;
+            }
+            self.ask(&order.agent_id, request).await
+        };
+        asking.await.unwrap_or_else(OrderState::Failed)
+    }
+
     async fn ask<T: DeserializeOwned>(&self, agent_id: &str, request: Request) -> Result<T> {
         let asking = async {
             link::read_message(&mut self.connect(agent_id, &request).await?).await.map_err(|error| {
@@ -51,22 +78,17 @@ impl NodeWorkers for Worker {
         login: Option<SecretValue>,
         keys: Vec<SecretValue>,
     ) -> OrderState {
-        let text = |secret: SecretValue| String::from_utf8_lossy(secret.bytes()).into_owned();
-        let request = match order.key_secrets() {
-            [] => Request::Order(order.clone(), login.map(text)),
-            _ => Request::OrderWithKeys(
-                order.clone(),
-                login.map(text),
-                keys.into_iter().map(|key| text(key) + "\n").collect(),
-            ),
-        };
-        let asking = async {
-            if let Some(peer) = order.peer() {
-                self.ask::<()>(peer, Request::Expect(order.clone())).await?;
-            }
-            self.ask(&order.agent_id, request).await
-        };
-        asking.await.unwrap_or_else(OrderState::Failed)
+        self.send_order(order, login, keys, None).await
+    }
+
+    async fn order_with_load_settings(
+        &self,
+        order: VolumeOrder,
+        login: Option<SecretValue>,
+        keys: Vec<SecretValue>,
+        settings: LoadSettings,
+    ) -> OrderState {
+        self.send_order(order, login, keys, Some(settings)).await
     }
 
     async fn ingress_requests(

@@ -16,7 +16,9 @@ mod hooks;
 mod jobs;
 mod master;
 pub mod places;
+mod sent_order;
 mod steps;
+mod uploads;
 mod users;
 
 use std::path::PathBuf;
@@ -34,6 +36,7 @@ use mesita_transport::Credentials;
 
 pub use self::connections::Request;
 use self::jobs::Jobs;
+pub use self::sent_order::SentOrder;
 
 /// What a worker needs to know of its node.
 #[async_trait]
@@ -98,6 +101,12 @@ impl Worker {
             *worker.jobs() = Jobs::default();
             Ok(())
         });
+    }
+
+    /// Lets the worker load dumps with the images, files and permissions that the tasks of an agent get.
+    #[cfg(feature = "docker")]
+    pub fn add_containerizer(&self, containerizer: &mesita_docker::containerizer::DockerContainerizer) {
+        self.0.engine.add_containerizer(containerizer);
     }
 
     /// The agents whose volumes it works on.

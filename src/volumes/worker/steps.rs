@@ -31,7 +31,7 @@ impl Worker {
         let (epoch, mut size) = (order.epoch, DataSize::default());
         match order.step {
             Step::Measure | Step::Delete(_) => {}
-            Step::Discard => self.jobs().end_before(epoch + 1, &order.volumes),
+            Step::Discard => self.jobs().end_transfer(epoch, &order.volumes),
             _ => self.jobs().end_before(epoch, &order.volumes),
         }
         match &order.step {
@@ -48,30 +48,29 @@ impl Worker {
                 };
                 size = self.snapshot_between(order, hooks, task, meter).await?;
             }
-            Step::Store(file) => {
-                size = self.store(order, self.open_archive(order, file, access, meter).await?, meter).await?
-            }
+            Step::Store(file) => size = self.store(order, file, &access, meter).await?,
             Step::Fetch { file, replaces, refuses_other_volume, .. } => {
                 self.check_all_unused(order).await?;
-                let from = self.open_archive(order, file, access, meter).await?;
-                size = self.fetch(order, from, replaces, *refuses_other_volume, meter).await?;
+                let from = self.open_archive(order, file, &access, meter).await?;
+                size = self.fetch(order, from, replaces, *refuses_other_volume, &access.load, meter).await?;
                 // The services stop next, and the archive may have taken long.
                 self.check_all_unused(order).await?;
             }
-            Step::Delete(file) => self.open_archive(order, file, access, meter).await?.remove().await?,
+            Step::Delete(file) => self.open_archive(order, file, &access, meter).await?.remove().await?,
             #[cfg(feature = "docker")]
             Step::PausedSnapshot => size = self.snapshot_in_pause(order, meter).await?,
             #[cfg(feature = "docker")]
             Step::Dump(commands) => size = Box::pin(self.dump(order, commands, meter)).await?,
             #[cfg(feature = "docker")]
             Step::Verify { file, command, .. } => {
-                let from = self.open_archive(order, file, access, meter).await?;
-                size = Box::pin(self.verify(order, from, command.as_deref(), meter)).await?;
+                let from = self.open_archive(order, file, &access, meter).await?;
+                size = Box::pin(self.verify(order, from, command.as_deref(), &access.load, meter)).await?;
             }
-            #[cfg(feature = "docker")]
             Step::Discard => {
+                #[cfg(feature = "docker")]
                 self.release_containers(order).await?;
                 self.for_each_volume(order, meter).await?;
+                self.discard_uploads(order).await?;
             }
             #[cfg(not(feature = "docker"))]
             Step::PausedSnapshot | Step::Dump(_) | Step::Verify { .. } => {

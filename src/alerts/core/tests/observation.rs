@@ -2,7 +2,8 @@ use mesita_api::ingress::Certificate;
 use mesita_api::interfaces::cluster::ClusterStatus;
 use mesita_api::volume_record::VolumeRecord;
 use mesita_definitions::{
-    AppVersion, Command, Instance, InstanceEnd, Plan, ProjectRecord, ReleaseRecord, State,
+    AppVersion, Command, Instance, InstanceEnd, OperationRecord, OperationsUpdate, Plan, ProjectRecord,
+    ReleaseRecord, State,
 };
 use serde_json::{Value, json};
 
@@ -175,4 +176,26 @@ fn a_service_is_down_if_it_should_run_and_no_instance_works() {
         let told = (0..10).find(|_| !leader.run(60, |seen| seen.add_services(&summaries, &state)).is_empty());
         assert_eq!(told, minutes, "{summaries}");
     }
+}
+
+#[test]
+fn an_unreadable_record_is_a_problem_and_no_all_clear() {
+    let mut leader = Leader::first();
+    let mut sent_for = |copy_state: &str| {
+        let record =
+            json!({ "copies": [{ "agentId": "S0", "host": "", "name": "birch", "state": copy_state }] });
+        let records =
+            vec![OperationRecord { key: "volume/data".to_owned(), value: Some(record.to_string()) }];
+        let update = OperationsUpdate { records, ..OperationsUpdate::default() };
+        let mut state = State::default();
+        state.apply(Command::Operations(Box::new(update)), Timestamp::default());
+        leader.run(5, |seen| seen.add_records(&state))
+    };
+    assert_eq!(sent_for("diverged").len(), 1);
+    let sent = sent_for("of a later version");
+    assert!(
+        matches!(&sent[..], [one] if one.starts_with("PROBLEM: the record volume/data cannot be read")),
+        "{sent:?}"
+    );
+    assert_eq!(sent_for("diverged"), ["RESOLVED: the record volume/data cannot be read"]);
 }

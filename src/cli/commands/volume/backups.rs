@@ -80,6 +80,9 @@ pub(crate) struct RestoreArgs {
     /// Leave the other volumes alone to which the same services write.
     #[arg(long)]
     only: bool,
+    /// The shell command that reads a dump, if its own `load` is wrong.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "lost")]
+    load: Option<String>,
     /// Do not ask for a confirmation, and accept the backup of a volume with another name.
     #[arg(short, long)]
     yes: bool,
@@ -100,6 +103,9 @@ pub(crate) struct VerifyArgs {
     /// A shell command that must succeed in the container, after its health check [default: the declared one].
     #[arg(long)]
     command: Option<String>,
+    /// The shell command that reads a dump, if its own `load` is wrong.
+    #[arg(long, value_name = "COMMAND")]
+    load: Option<String>,
     #[command(flatten)]
     start: StartArgs,
 }
@@ -219,8 +225,9 @@ async fn backup_to_file(
     tempfile::tempfile_in(if path.is_dir() { &path } else { directory })
         .map_err(|error| ClientError::unwritable(&path.display().to_string(), &error))?;
     let operations = OperationClient::new(target)?;
-    let node = operations.begin(&request(None), true).await?.from;
-    let begun = operations.begin(&request(Some(backup_files::upload_place(&node).store)), false).await?;
+    let node = operations.begin_after_backups(&request(None), true, &printer).await?.first.from;
+    let request = request(Some(backup_files::upload_place(&node).store));
+    let begun = operations.begin_after_backups(&request, false, &printer).await?.first;
     let transfer = transfers::follow(begun.number, &operations, printer).await?;
     let Purpose::Backup { file, .. } = &transfer.purpose else { return Ok(transfers::report(&transfer)) };
     let (path, number) = (if path.is_dir() { path.join(&file.name) } else { path }, transfer.number);
@@ -245,14 +252,15 @@ async fn backup_to_file(
 }
 
 pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Printer) -> Result<Report> {
-    let RestoreArgs { name: Some(name), lost: false, from, to, only, yes, s3, start } = arguments else {
+    let RestoreArgs { name: Some(name), lost: false, from, to, only, load, yes, s3, start } = arguments
+    else {
         return super::recovery::restore_lost(arguments.yes, arguments.start.dry_run, target, printer).await;
     };
     let backup: Option<u64> = from.as_deref().and_then(|typed| typed.parse().ok());
     let from = from.filter(|_| backup.is_none());
     let mut file = from.as_deref().map(|typed| s3.file(typed)).transpose()?.flatten();
     let local = from.filter(|_| file.is_none()).map(PathBuf::from);
-    let operations = OperationClient::new(target)?;
+    let operations = OperationClient::new(target)?.with_load(load);
     let service = operations.replicated_service(&name).await?;
     let volume = match &service {
         Some(id) => id.clone(),
@@ -320,11 +328,11 @@ pub(super) async fn verify(
     operations: &OperationClient,
     printer: Printer,
 ) -> Result<Report> {
-    let VerifyArgs { name, from, command, start } = arguments;
+    let VerifyArgs { name, from, command, load, start } = arguments;
     operations.check_has_copies().await?;
     let request =
         TransferRequest::Verify { volume: operations.volume_name(&name).await?, backup: from, command };
-    transfers::run(&request, start, &[], operations, printer).await
+    transfers::run(&request, start, &[], &operations.with_load(load), printer).await
 }
 
 pub(super) async fn create_key(file: &Path, target: &Target) -> Result<Report> {
@@ -360,7 +368,7 @@ pub(super) async fn list(
 }
 
 fn listing(listed: BackupList, volume: Option<&str>) -> Report {
-    let BackupList { mut backups, mut schedules, cluster, .. } = listed;
+    let BackupList { mut backups, mut schedules, cluster, mut unloaded, unreadable, .. } = listed;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
     let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE", "VERIFIED"]), now());
     for backup @ Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in
@@ -389,6 +397,9 @@ fn listing(listed: BackupList, volume: Option<&str>) -> Report {
     schedules.retain(|one| volume.is_none_or(|name| readable_part::<ListedSchedule>(one).volume == name));
     report.json["schedules"] = schedules.into();
     report.lines.extend(schedule_lines(&report.json["schedules"]));
+    unloaded.retain(|name, _| volume.is_none_or(|volume| volume == name));
+    report.json["neverLoaded"] = unloaded.keys().cloned().collect();
+    report.lines.extend(unreadable.values().chain(unloaded.values()).map(|text| format!("warning: {text}")));
     let of_cluster: Vec<ClusterSchedule> = readable_part(&cluster);
     let shown = of_cluster.into_iter().map(|ClusterSchedule { last, .. }| {
         let age = last.time.map_or_else(

@@ -92,7 +92,7 @@ pub(super) async fn remove(
             volume: operations.volume_name(name).await?,
             node: copy.to_owned(),
         };
-        let plan = operations.begin(&request, true).await?;
+        let plan = operations.begin_after_backups(&request, true, &printer).await?.first;
         plan.warnings.iter().for_each(|warning| printer.warning(warning));
         if !yes {
             data_loss::ask(
@@ -101,7 +101,7 @@ pub(super) async fn remove(
                 printer,
             )?;
         }
-        let number = operations.begin(&request, false).await?.number;
+        let number = operations.begin_after_backups(&request, false, &printer).await?.first.number;
         lines.extend(transfers::report(&transfers::follow(number, operations, printer).await?).lines);
     }
     Ok(Report::new(json!({ "schema": 1, "removed": names, "node": copy }), lines, names))

@@ -124,10 +124,7 @@ pub(crate) async fn volume(command: VolumeCommand, target: &Target, printer: Pri
         VolumeCommand::Transfers { number: Some(number) } => {
             transfers::report(&transfers::follow(number, &operations, printer).await?)
         }
-        VolumeCommand::Cancel { number } => {
-            operations.cancel(number).await?;
-            transfers::report(&operations.follow(number, |_| {}).await?)
-        }
+        VolumeCommand::Cancel { number } => transfers::cancel(number, &operations).await?,
         VolumeCommand::Replace { replica } => Box::pin(replace::replace(&replica, &services)).await?,
         VolumeCommand::Copies { name } => copies::list(name, &operations).await?,
         VolumeCommand::Use(arguments) => copies::choose(arguments, &operations, printer).await?,
@@ -149,7 +146,9 @@ pub(crate) async fn volume(command: VolumeCommand, target: &Target, printer: Pri
             if !yes && data_loss::can_ask() {
                 confirm(&names, &volumes::list(&services).await?, printer)?;
             }
-            let listed = volumes::list(&services).await?;
+            let listed = operations
+                .volumes_after_backups(&names.iter().map(String::as_str).collect(), &printer)
+                .await?;
             for name in &names {
                 remove(&services, &listed, name, printer).await?;
             }

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use mesita_api::cluster_backups::PlannedRestore;
-use mesita_api::transfers::{Phase, Transfer, TransferRequest};
+use mesita_api::cluster_backups::{PlannedRestore, RecoveryPlan};
+use mesita_api::transfers::{Backup, Phase, Transfer, TransferRequest};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
 use mesita_client::{ClientError, Reporter as _, Result};
@@ -15,6 +15,8 @@ use crate::output::{Printer, Report, Table, ago, now};
 
 /// Most restores that wait for their services at the same time. The cluster allows 16 transfers.
 const MAX_STARTING: usize = 12;
+/// Most older backups that are tried for a volume. If so many fail, the cause is hardly in the archives.
+const MAX_FALLBACKS: usize = 5;
 
 pub(super) async fn restore_lost(
     is_confirmed: bool,
@@ -23,12 +25,31 @@ pub(super) async fn restore_lost(
     printer: Printer,
 ) -> Result<Report> {
     let operations = OperationClient::new(target)?;
-    let plan = operations.recovery_plan().await?;
+    let mut plan = operations.recovery_plan().await?;
     plan.warnings.iter().for_each(|warning| printer.warning(warning));
     if !plan.problems.is_empty() {
         return Err(ClientError::new(format!("nothing was restored: {}", plan.problems.join("\n")))
             .hint("let a machine join that fits, such as one with the old --name; `mesita volume restore NAME` restores one volume"));
     }
+    let mut report = plan_report(&plan);
+    if plan.restores.is_empty() {
+        report.lines = vec!["there is nothing to restore".to_owned()];
+    } else if !is_dry_run {
+        if !is_confirmed {
+            let loss = format!(
+                "{}\nthe services go on without all writes since these backups",
+                report.lines.join("\n")
+            );
+            data_loss::ask(&loss, "restore", printer)?;
+        }
+        restore_all(&mut plan, &operations, printer).await?;
+        report = plan_report(&plan);
+        report.lines.push("these volumes are restored".to_owned());
+    }
+    Ok(report)
+}
+
+fn plan_report(plan: &RecoveryPlan) -> Report {
     let mut table = Table::new(&["VOLUMES", "BACKUP", "MADE", "NODE"]);
     for PlannedRestore { volumes, backup, time, node, .. } in &plan.restores {
         table.row(vec![
@@ -42,32 +63,21 @@ pub(super) async fn restore_lost(
     let mut report =
         Report::table("restores", plan.restores.iter().map(|one| json!(one)).collect(), &table, names);
     report.json["warnings"] = json!(plan.warnings);
-    if plan.restores.is_empty() {
-        report.lines = vec!["there is nothing to restore".to_owned()];
-    } else if !is_dry_run {
-        if !is_confirmed {
-            let loss = format!(
-                "{}\nthe services go on without all writes since these backups",
-                report.lines.join("\n")
-            );
-            data_loss::ask(&loss, "restore", printer)?;
-        }
-        restore_all(&plan.restores, &operations, printer).await?;
-        report.lines.push("these volumes are restored".to_owned());
-    }
-    Ok(report)
+    report
 }
 
 /// A service may become healthy only with the data of another one, so the next restore does not wait for that. A damaged backup
-/// does not hold up the others.
-async fn restore_all(all: &[PlannedRestore], operations: &OperationClient, printer: Printer) -> Result<()> {
-    let (mut starting, mut failures) = (VecDeque::new(), Vec::new());
-    for (at, planned) in all.iter().enumerate() {
-        match bring_data(planned, operations, printer).await {
+/// does not hold up the others. Afterwards, the plan names the backups that were used.
+async fn restore_all(plan: &mut RecoveryPlan, operations: &OperationClient, printer: Printer) -> Result<()> {
+    let mut starting = VecDeque::new();
+    let mut failures = Vec::new();
+    let count = plan.restores.len();
+    for (at, planned) in plan.restores.iter_mut().enumerate() {
+        match Box::pin(bring_newest_usable(planned, &mut plan.warnings, operations, printer)).await {
             Ok(transfer) => starting.push_back(transfer.number),
             Err(error) => failures.push(error.message),
         }
-        let unawaited = if at + 1 < all.len() { MAX_STARTING } else { 0 };
+        let unawaited = if at + 1 < count { MAX_STARTING } else { 0 };
         for number in starting.drain(..starting.len().saturating_sub(unawaited)) {
             failures.extend(
                 transfers::follow(number, operations, printer).await.err().map(|error| error.message),
@@ -79,6 +89,48 @@ async fn restore_all(all: &[PlannedRestore], operations: &OperationClient, print
     }
     Err(ClientError::new(failures.join("\n"))
         .hint("repeat the command for what is still lost; `mesita volume restore NAME --from NUMBER` takes another backup"))
+}
+
+/// Like [`bring_data`], but goes on with older backups as long as a restore fails before it has replaced anything.
+async fn bring_newest_usable(
+    planned: &mut PlannedRestore,
+    warnings: &mut Vec<String>,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Transfer> {
+    let mut transfer = bring_data(planned, operations, printer).await?;
+    let listed = operations.backups().await?;
+    for older in older_backups(&listed.backups, &listed.out_of_reach, planned) {
+        if transfer.phase != Phase::Failed || transfer.stopped.is_some() {
+            break;
+        }
+        let warning = format!(
+            "the backup {} of {} cannot be restored: {}. Trying the older backup {}, made {}",
+            planned.backup,
+            planned.volumes.join(", "),
+            transfer.problem.unwrap_or_default(),
+            older.number,
+            ago(&String::from(older.time), now()),
+        );
+        printer.warning(&warning);
+        warnings.push(warning);
+        planned.backup = older.number;
+        planned.time = older.time;
+        transfer = bring_data(planned, operations, printer).await?;
+    }
+    Ok(transfer)
+}
+
+/// The backups that can stand in for a planned one, the newest first.
+fn older_backups<'a>(all: &'a [Backup], out_of_reach: &[u64], planned: &PlannedRestore) -> Vec<&'a Backup> {
+    let fits = |backup: &&Backup| {
+        backup.number < planned.backup
+            && !out_of_reach.contains(&backup.number)
+            && !backup.is_of_old_copy
+            && !backup.is_of_earlier_volume
+            && planned.volumes.iter().all(|name| backup.volumes.contains(name))
+    };
+    all.iter().rev().filter(fits).take(MAX_FALLBACKS).collect()
 }
 
 /// Begins a restore, and waits until its data is in place or it has failed.
@@ -112,4 +164,27 @@ async fn bring_data(
     }
     display.finish();
     Ok(transfer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_older_backup_of_the_same_data_stands_in() {
+        let time = "2026-01-01T00:00:00.000Z";
+        let file = json!({ "store": { "node": { "node": "one", "agentId": "S1", "directory": null } }, "name": "a.tar" });
+        let backup = |number: u64| {
+            json!({
+                "number": number, "time": time, "bytes": 7, "file": file, "isScheduled": true,
+                "volumes": if number == 10 { json!(["data"]) } else { json!(["data", "log"]) },
+                "isOfOldCopy": number == 9, "isOfEarlierVolume": number == 7,
+            })
+        };
+        let all: Vec<Backup> = serde_json::from_value((1..=12).map(backup).collect()).expect("backups");
+        let planned =
+            json!({ "volumes": ["data", "log"], "backup": 11, "time": time, "node": "two", "agentId": "S2" });
+        let older = older_backups(&all, &[6], &serde_json::from_value(planned).expect("a plan"));
+        assert_eq!(Vec::from_iter(older.iter().map(|backup| backup.number)), [8, 5, 4, 3, 2]);
+    }
 }

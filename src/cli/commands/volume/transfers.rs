@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
-use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
+use mesita_api::transfers::{Phase, Purpose, Transfer, TransferRequest};
 use mesita_client::services::operations::{JointTransfers, OperationClient, POLL_INTERVAL};
 use mesita_client::{ClientError, Reporter as _, Result};
 use serde_json::json;
 
-use crate::output::{Printer, Report, Table, ago, now};
+use crate::commands::cluster::bucket_progress::show_uploads;
+use crate::output::{Printer, Report, Table, activity_text, ago, now};
 
-/// Characters of the progress bar.
-const BAR_WIDTH: u64 = 24;
 /// After this time, a command says what it waits for.
 const SILENT_WAIT: Duration = Duration::from_secs(3);
 
@@ -65,7 +64,11 @@ pub(super) async fn run(
     operations: &OperationClient,
     printer: Printer,
 ) -> Result<Report> {
-    let begun = operations.begin_joint(request, start.dry_run).await?;
+    let begun = if start.dry_run {
+        operations.begin_joint(request, true).await?
+    } else {
+        operations.begin_after_backups(request, false, &printer).await?
+    };
     let warnings = begun.warnings();
     let JointTransfers { first: transfer, joint } = begun;
     let warn = |texts: &[String], earlier: &[String]| {
@@ -90,7 +93,7 @@ pub(super) async fn run(
                 printer.note(
                     "the backup is complete; waiting until the bucket has the cluster and its images, too",
                 );
-                storing.await?
+                Box::pin(show_uploads(storing, operations, printer)).await?
             }
         };
         warnings.iter().for_each(|text| printer.warning(text));
@@ -114,7 +117,7 @@ pub(super) async fn await_verification(
 ) -> Result<Option<String>> {
     let mut listed = operations.backups().await?;
     if listed.verifying.contains(&number) {
-        printer.note(&format!("the backup {number} is stored; waiting for its declared verification"));
+        printer.note(&format!("the backup {number} is stored; waiting for its verification"));
     }
     while listed.verifying.contains(&number) {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -128,6 +131,14 @@ pub(super) async fn await_verification(
         .hint("`mesita volume verify` tries it again"));
     }
     Ok(backup.verified.map(|_| format!("verified the backup {number}")))
+}
+
+pub(super) async fn cancel(number: u64, operations: &OperationClient) -> Result<Report> {
+    if let Some(transfer) = operations.cancel(number).await? {
+        return Ok(report(&transfer));
+    }
+    let lines = vec![format!("discarded the unreadable record {number}")];
+    Ok(Report::new(json!({ "schema": 1, "discarded": number }), lines, vec![number.to_string()]))
 }
 
 fn dry_run_line(transfer: &Transfer) -> String {
@@ -160,8 +171,14 @@ pub(super) async fn follow(number: u64, operations: &OperationClient, printer: P
     let transfer = followed.map_err(|error| {
         error.hint(format!("the cluster goes on; `mesita volume transfers {number}` waits for it again"))
     })?;
+    if transfer.only_reads() && transfer.stopped.is_some() {
+        operations.await_restart(number, &printer).await?;
+    }
     match (transfer.phase, &transfer.problem) {
         (Phase::Done, _) => Ok(transfer),
+        (Phase::Cancelled, Some(reason)) => {
+            Err(ClientError::new(format!("{transfer} was cancelled: {reason}")))
+        }
         (_, Some(problem)) => Err(ClientError::new(format!("{transfer} has failed: {problem}"))),
         (_, None) => Err(ClientError::new(format!("{transfer} was cancelled"))),
     }
@@ -175,14 +192,7 @@ pub(crate) fn progress_text(transfer: &Transfer, has_bar: bool) -> Option<String
     if let Some(problem) = &transfer.problem {
         return Some(format!("waiting: {problem}"));
     }
-    let Progress { activity, bytes, total } = transfer.progress.as_ref()?;
-    let Some(percent) = (bytes.min(total) * 100).checked_div(*total) else { return Some(activity.clone()) };
-    if !has_bar {
-        return Some(format!("{activity}, {} % of {}", percent / 25 * 25, HumanBytes(*total)));
-    }
-    let bar: String =
-        (0..BAR_WIDTH).map(|cell| if cell * 100 < percent * BAR_WIDTH { '#' } else { '-' }).collect();
-    Some(format!("{activity} [{bar}] {percent} % of {}", HumanBytes(*total)))
+    Some(activity_text(transfer.progress.as_ref()?, has_bar))
 }
 
 fn phase_name(phase: Phase) -> &'static str {

@@ -104,7 +104,7 @@ pub struct Volume {
     /// Name in the engine, such as `notes_pgdata`.
     pub name: String,
     /// Its schedules of backups, without its name.
-    pub backups: Vec<mesita_api::backup_policy::BackupPolicy>,
+    pub backups: Vec<mesita_api::dumps::DeclaredBackup>,
     /// Whether it must exist already. Then everything below is empty.
     pub is_external: bool,
     /// Driver; None for the engine's default.

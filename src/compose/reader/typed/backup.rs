@@ -1,25 +1,32 @@
 //! Reads `x-mesita.backup`, which gives a volume schedules of backups.
 
 use mesita_api::backup_policy::BackupPolicy;
+use mesita_api::dumps::DeclaredBackup;
 use mesita_api::retention::Retention;
 
 use super::schedule::{cron, time_zone};
 use crate::reader::cursor::{Cursor, Fields};
 
 /// Reads one policy, or a list of them. They do not name their volume yet.
-pub(super) fn policies(cursor: &Cursor<'_>) -> Option<Vec<BackupPolicy>> {
+pub(super) fn policies(cursor: &Cursor<'_>) -> Option<Vec<DeclaredBackup>> {
     let mut all = Vec::new();
+    let mut earlier = Vec::new();
     for item in if cursor.is_mapping() { vec![cursor.clone()] } else { cursor.items() } {
-        let policy = item.fields(policy).flatten()?;
-        policy.problem(&all).iter().for_each(|expected| item.invalid(expected));
-        all.push(policy);
+        let declared = item.fields(declaration).flatten()?;
+        if let Some(expected) = declared.policy.problem(&earlier) {
+            item.invalid(&expected);
+        }
+        earlier.push(declared.policy.clone());
+        all.push(declared);
     }
     Some(all)
 }
 
-fn policy(fields: &mut Fields<'_>) -> Option<BackupPolicy> {
-    let (to, schedule) = (fields.required("to"), fields.required("schedule"));
-    Some(BackupPolicy {
+fn declaration(fields: &mut Fields<'_>) -> Option<DeclaredBackup> {
+    let to = fields.required("to");
+    let schedule = fields.required("schedule");
+    let verify = fields.read("verify", Cursor::boolean);
+    let policy = BackupPolicy {
         volume: String::new(),
         time_zone: fields.non_empty("time_zone").and_then(|cursor| time_zone(&cursor)),
         keep: fields.read("keep", retention),
@@ -32,12 +39,13 @@ fn policy(fields: &mut Fields<'_>) -> Option<BackupPolicy> {
         load: fields.text("load"),
         cluster: fields.read("cluster", Cursor::boolean),
         pause: fields.flag("pause"),
-        verify: fields.flag("verify"),
+        verify: verify == Some(true),
         verify_command: fields.text("verify_command"),
         // These come last, because keys that were not read count as unknown.
         to: to?.text()?,
         schedule: cron(&schedule?)?,
-    })
+    };
+    Some(DeclaredBackup::new(policy, verify))
 }
 
 fn retention(cursor: &Cursor<'_>) -> Option<Retention> {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, Weak};
 
 use bollard::models::{Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListVolumesOptionsBuilder};
@@ -11,6 +12,7 @@ use mesita_api::volume_orders::TransferError;
 
 use super::creation::remove_with_stopped_users;
 use crate::containerizer::archives::load_kept_image;
+use crate::containerizer::containers::Shared;
 use crate::containerizer::labels;
 use crate::engine::volumes::VolumeSettings;
 use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_image, if_present, pull_for};
@@ -19,10 +21,23 @@ use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_i
 #[derive(Debug, Default)]
 pub struct EngineVolumes {
     engine: Engine,
+    /// Those of the node's agents. They know what its operator allows, and where images and files come from.
+    pub(super) containerizers: Mutex<Vec<Weak<Shared>>>,
 }
 
 pub(super) fn no_answer(error: &bollard::errors::Error) -> TransferError {
     TransferError::passing(explain(error))
+}
+
+/// Does blocking work on the files in a directory.
+pub(super) async fn in_directory<T: Send + 'static>(
+    directory: &Path,
+    work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+) -> Result<T, TransferError> {
+    let path = directory.to_owned();
+    let done =
+        tokio::task::spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| TransferError::lasting(format!("cannot use {}: {error}", directory.display())))
 }
 
 impl EngineVolumes {

@@ -149,12 +149,17 @@ impl ServiceLoop {
         let keys =
             keys.filter_map(|name| open(name).inspect_err(|error| tracing::debug!(%error)).ok()).collect();
         let workers = self.master.workers.clone();
+        let mut load_settings = term.core.load_settings(&order);
+        for task in load_settings.iter_mut().flat_map(|settings| &mut settings.tasks) {
+            secrets::add_task_values(task, stored, &self.secret_keys);
+        }
         term.await_input(async move {
             let state = match (workers, login.transpose()) {
-                (Some(workers), Ok(login)) if order.key_secrets().is_empty() => {
-                    workers.order(order, login).await
-                }
-                (Some(workers), Ok(login)) => workers.order_with_keys(order, login, keys).await,
+                (Some(workers), Ok(login)) => match load_settings {
+                    Some(settings) => workers.order_with_load_settings(order, login, keys, settings).await,
+                    None if order.key_secrets().is_empty() => workers.order(order, login).await,
+                    None => workers.order_with_keys(order, login, keys).await,
+                },
                 (None, _) => OrderState::Failed(TransferError::lasting(
                     "this program was built without the feature `tls`",
                 )),

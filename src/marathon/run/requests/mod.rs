@@ -13,7 +13,7 @@ mod host_power;
 mod info;
 mod jobs;
 mod kill;
-mod operations;
+pub(super) mod operations;
 mod pod_status;
 mod pods;
 mod project_scope;

@@ -7,15 +7,22 @@ use mesita_registry::core::RECORDS_PROJECTS;
 
 use super::answer::{Answer, Proposal, RequestContext};
 
-pub(super) fn answer(
+/// `load` is the command with which a transfer that begins loads its dump.
+pub(in crate::run) fn answer(
     request: &OperationRequest,
+    load: Option<&str>,
     context: RequestContext<'_>,
 ) -> Result<Answer, MarathonError> {
     if context.registry.version() < RECORDS_PROJECTS {
         let problem = "not every master can move volumes and services yet; upgrade all masters first";
         return Err(MarathonError::NotImplemented(problem.to_owned()));
     }
-    let (document, update) = context.core.answer_operation(request, context.now)?;
+    let (document, update) = match request {
+        OperationRequest::Begin { request, is_dry_run } if load.is_some() => {
+            context.core.view().answer_begin(request, load, *is_dry_run, context.now.wall)?
+        }
+        _ => context.core.answer_operation(request, context.now)?,
+    };
     Ok(match update {
         Some(update) => Proposal::new(Command::Operations(Box::new(update)), Response::ok(document)).into(),
         None => Answer::Now(Response::ok(document)),

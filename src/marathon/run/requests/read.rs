@@ -96,9 +96,10 @@ fn explain_one(id: &str, context: RequestContext<'_>) -> Result<Value, MarathonE
 /// Why an app does not run as it should.
 pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -> Explanation {
     let (core, now) = (context.core, context.now.mono);
-    let (blocked, remedy) = match core.blocked(id, now) {
-        Some(reason) => (Some(reason), None),
-        None => {
+    let (blocked, remedy) = match (core.recovery_failure(id), core.blocked(id, now)) {
+        (Some(failure), _) => (Some(failure.reason), Some(failure.remedy)),
+        (None, Some(reason)) => (Some(reason), None),
+        (None, None) => {
             let failure = core.placement_failure(id, agents, context.now);
             failure.map(|failure| (failure.reason, failure.remedy)).unzip()
         }

@@ -61,7 +61,7 @@ pub(super) fn restore(volume: &str, only: bool) -> TransferRequest {
     TransferRequest::Restore { volume, backup: None, file: None, to: None, only, refuses_other_volume: true }
 }
 
-fn choose(copy: &str) -> TransferRequest {
+pub(super) fn choose(copy: &str) -> TransferRequest {
     TransferRequest::UseCopy { volume: "data".to_owned(), copy: copy.to_owned(), only: false }
 }
 
@@ -150,7 +150,7 @@ impl Disks {
     }
 
     /// Answers orders until the framework has no more.
-    fn answer(&mut self) {
+    pub(super) fn answer(&mut self) {
         let withheld = self.withheld;
         let is_withheld = |order: &VolumeOrder| {
             withheld.is_some_and(|(name, is_step)| is_step(&order.step) && order.volumes[0].name == name)

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::backups::OFTEN;
 use super::copies::{Disks, backup, mounting, restore};
 
-fn declaring(id: &str, mut policy: Value) -> Value {
+pub(super) fn declaring(id: &str, mut policy: Value) -> Value {
     (policy["volume"], policy["to"], policy["schedule"]) =
         (json!("data"), json!("node:node-c:/far"), json!(OFTEN));
     let mut app = mounting(id, &["data:/data"]);
@@ -23,7 +23,7 @@ impl Disks {
         self.nodes.script.apply(Command::Secrets(SecretChange::Put(secret)));
     }
 
-    fn data_warnings(&self) -> String {
+    pub(super) fn data_warnings(&self) -> String {
         self.nodes.script.core.records.volume("data").warnings("data", None).join("\n")
     }
 
@@ -188,7 +188,7 @@ fn a_much_smaller_backup_is_reported_unless_compression_explains_it() {
 #[test]
 fn a_dump_stops_nothing_and_stands_only_for_its_own_volume() {
     let dumping = |load: &str| {
-        let mut app = declaring("/db", json!({ "dump": "print", "load": load }));
+        let mut app = declaring("/db", json!({ "dump": "print", "load": load, "verify": false }));
         app["container"] = mounting("/db", &["data:/data", "files:/files"])["container"].take();
         app
     };

@@ -113,3 +113,22 @@ fn a_machine_that_has_not_reported_yet_keeps_its_data_from_being_replaced() {
     disks.run(5);
     assert_eq!(disks.plan(), RecoveryPlan::default());
 }
+
+#[test]
+fn a_restored_cluster_advises_the_restore_and_reports_a_diverged_copy_only_if_its_machine_returns() {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    disks.set_reachable("a", false);
+    disks.restore_snapshot();
+    disks.run(5);
+    let remedy = disks.nodes.script.core.recovery_failure("/db").expect("blocked").remedy;
+    assert!(remedy.contains("`mesita volume restore --lost`"), "{remedy}");
+    assert!(!disks.reasons().contains("volume rm"), "{}", disks.reasons());
+
+    assert_eq!(disks.transfer(restore("data", false))["to"]["name"], "node-b");
+    assert_eq!(disks.states(), "b current, a diverged");
+    assert_eq!(disks.data_warnings(), "");
+    disks.set_reachable("a", true);
+    disks.run(3);
+    assert!(disks.data_warnings().contains("on node-a has diverged"), "{}", disks.data_warnings());
+}

@@ -1,0 +1,107 @@
+//! Lets a command wait for the backups that it meets, and for the services that its own backup has stopped.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mesita_api::transfers::{TRANSFERS_PATH, Transfer, TransferRequest};
+
+use super::{Beginning, JointTransfers, OperationClient, POLL_INTERVAL};
+use crate::services::client::member;
+use crate::services::projects::if_allowed;
+use crate::services::volumes::{self, ListedVolume};
+use crate::{Reporter, Result};
+
+/// How long a backup waits for the services that it has stopped.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl OperationClient {
+    /// Like [`Self::begin_joint`], but waits for the backups and verifications that are in the way.
+    pub async fn begin_after_backups(
+        &self,
+        request: &TransferRequest,
+        is_dry_run: bool,
+        reporter: &dyn Reporter,
+    ) -> Result<JointTransfers> {
+        let mut announced = BTreeSet::new();
+        let mut was_unexplained = false;
+        loop {
+            let refusal = match self.try_begin(request, is_dry_run).await? {
+                Beginning::Begun(transfers) => return Ok(*transfers),
+                Beginning::Busy(refusal) => refusal,
+            };
+            let transfers = self.transfers().await?;
+            let backup = backup_in_the_way(&transfers, volume_of(request));
+            match backup {
+                Some(backup) => announce(backup, &mut announced, reporter),
+                None if was_unexplained => return Err(refusal),
+                // The backup may have ended between the two requests.
+                None => {}
+            }
+            was_unexplained = backup.is_none();
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Lists the volumes once no backup or verification works on those with these names.
+    pub async fn volumes_after_backups(
+        &self,
+        names: &BTreeSet<&str>,
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<ListedVolume>> {
+        let mut announced = BTreeSet::new();
+        loop {
+            let listed = volumes::list(&self.services).await?;
+            let mut named = listed.iter().filter(|volume| names.contains(volume.name.as_str()));
+            let Some(number) = named.find_map(|volume| volume.transfer) else { return Ok(listed) };
+            match if_allowed(self.transfer(number).await)? {
+                Some(backup) if backup.only_reads() => announce(&backup, &mut announced, reporter),
+                _ => return Ok(listed),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the services that a backup has stopped are healthy, so that the next command finds them. Warns if one is not.
+    pub async fn await_restart(&self, backup: u64, reporter: &dyn Reporter) -> Result<()> {
+        let mut waited = Duration::ZERO;
+        let path = format!("{TRANSFERS_PATH}/{backup}");
+        while let Some(id) = member::<Option<String>>(self.get(&path).await?, "unstarted")? {
+            if waited >= RESTART_TIMEOUT {
+                reporter.warning(&format!(
+                    "{id} is not healthy yet after the backup; `mesita explain {id}` says why"
+                ));
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
+        }
+        Ok(())
+    }
+}
+
+fn announce(backup: &Transfer, announced: &mut BTreeSet<u64>, reporter: &dyn Reporter) {
+    if announced.insert(backup.number) {
+        reporter.note(&format!("waiting for {backup}; `mesita volume cancel {}` ends it", backup.number));
+    }
+}
+
+fn volume_of(request: &TransferRequest) -> &str {
+    let (TransferRequest::Move { volume, .. }
+    | TransferRequest::Backup { volume, .. }
+    | TransferRequest::Verify { volume, .. }
+    | TransferRequest::Restore { volume, .. }
+    | TransferRequest::UseCopy { volume, .. }
+    | TransferRequest::RemoveCopy { volume, .. }) = request;
+    volume
+}
+
+/// The backup or verification for which a request was refused. Without one of the volume itself, it is that of another volume of
+/// the same service, which only the cluster knows.
+fn backup_in_the_way<'a>(transfers: &'a [Transfer], volume: &str) -> Option<&'a Transfer> {
+    let mut open = transfers.iter().rev().filter(|transfer| transfer.phase.is_open());
+    match open.clone().find(|transfer| transfer.has_volume(volume)) {
+        Some(own) if own.only_reads() => Some(own),
+        Some(_) => None,
+        None => open.find(|transfer| transfer.only_reads()),
+    }
+}

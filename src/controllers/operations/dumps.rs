@@ -1,0 +1,133 @@
+//! The services in which dumps are made and loaded, and the commands that load them.
+
+use mesita_api::backup_policy::BackupPolicy;
+use mesita_api::docker::Parameter;
+use mesita_api::dumps::LoadSettings;
+use mesita_api::jobs::SCHEDULE;
+use mesita_api::marathon::MarathonError;
+use mesita_api::task_labels::ONE_OFF;
+use mesita_api::transfers::{DumpCommands, Phase, Purpose, Transfer};
+use mesita_api::volume_orders::{Step, VolumeOrder};
+use mesita_definitions::AppSpec;
+
+use super::transfer_plan::refused;
+use crate::View;
+
+/// Those of some apps in which the dump of a volume may run. A node prefers a container that writes to the volume, and then one
+/// with a health check.
+pub(super) fn dump_services<'a>(apps: impl Iterator<Item = &'a AppSpec>, volume: &str) -> Vec<&'a AppSpec> {
+    let is_service = |app: &&AppSpec| {
+        app.pod.is_none()
+            && app.named_volumes().any(|name| name == volume)
+            && [ONE_OFF, SCHEDULE].iter().all(|label| !app.definition.labels.contains_key(*label))
+    };
+    let rank = |app: &AppSpec| (writes_to(app, volume), !app.health_checks.is_empty());
+    let mut services: Vec<&AppSpec> = apps.filter(is_service).collect();
+    let best = services.iter().map(|app| rank(app)).max();
+    services.retain(|app| Some(rank(app)) == best);
+    services.sort_by(|one, other| other.id().cmp(one.id()));
+    services
+}
+
+fn writes_to(app: &AppSpec, volume: &str) -> bool {
+    app.written_volumes_of_instance(1).any(|name| name == volume)
+}
+
+/// Refuses a dump that a copy of its container could not load. If each dump is verified, that decides instead.
+pub(super) fn check_loadable(app: &AppSpec, policy: &BackupPolicy) -> Result<(), MarathonError> {
+    let missing = app.parameters().find_map(|parameter| match parameter {
+        Parameter::Device(_) | Parameter::CdiDevice(_) | Parameter::Gpus(_) => Some("devices"),
+        Parameter::VolumesFrom { .. } => Some("volumes of other containers"),
+        _ => None,
+    });
+    match missing {
+        Some(missing) if !policy.verifies() => refused(format!(
+            "the dump of {} is loaded in a copy of {}, which gets no {missing}; \
+             use `pause: true` instead, or add `verify: true` if the service starts without them",
+            policy.volume,
+            app.id()
+        )),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn is_dumping(transfer: &Transfer) -> bool {
+    matches!(transfer.purpose, Purpose::Backup { dump: Some(_), .. }) && transfer.phase == Phase::Finishing
+}
+
+impl View {
+    /// The services in which the dump of a volume may run.
+    pub fn dump_services(&self, volume: &str) -> Vec<&AppSpec> {
+        dump_services(self.apps_with_volume(volume).filter_map(|id| self.app(id)), volume)
+    }
+
+    /// The commands of the dumps that a volume declares, each once.
+    pub(super) fn declared_dumps(&self, volume: &str) -> Vec<DumpCommands> {
+        let schedules = self.records().volumes.get(volume).into_iter().flat_map(|record| &record.schedules);
+        let mut all = Vec::new();
+        for commands in schedules.filter_map(|schedule| schedule.policy()?.dump_commands()) {
+            if !all.contains(&commands) {
+                all.push(commands);
+            }
+        }
+        all
+    }
+
+    /// The settings for an order that reads an archive, still without their tasks.
+    pub fn load_commands(&self, order: &VolumeOrder) -> Option<LoadSettings> {
+        let ([volume], Step::Fetch { .. } | Step::Verify { .. }) = (&order.volumes[..], &order.step) else {
+            return None;
+        };
+        let mut settings = LoadSettings::default();
+        settings.declared = self.declared_dumps(&volume.name);
+        settings.given_load = self.records().loads.get(&self.transfer_of(&volume.name)?.number).cloned();
+        Some(settings)
+    }
+
+    /// The command for a node of 0.2.0, which gets no [`LoadSettings`].
+    pub(super) fn single_load_command(&self, transfer: &Transfer) -> Option<String> {
+        if let Some(given) = self.records().loads.get(&transfer.number) {
+            return Some(given.clone());
+        }
+        match &self.declared_dumps(&transfer.volumes.first()?.name)[..] {
+            [only] => Some(only.load.clone()),
+            _ => None,
+        }
+    }
+
+    /// Refuses a command for the load that a transfer would ignore.
+    pub(super) fn check_given_load(&self, transfer: &Transfer, load: &str) -> Result<(), MarathonError> {
+        let (Purpose::Restore { file, .. } | Purpose::Verify { file, .. }) = &transfer.purpose else {
+            return refused("only a restore or a verification takes `load`".to_owned());
+        };
+        if load.trim().is_empty() {
+            return refused("--load needs a shell command that reads the dump".to_owned());
+        }
+        if !file.is_dump() && self.known_backup(file).is_some() {
+            return refused(format!("{file} is a copy of files, and no dump; leave out --load"));
+        }
+        Ok(())
+    }
+
+    /// The service for which a dump waits, because none that could run it is healthy in its present version.
+    pub(super) fn awaited_by_dump(&self, transfer: &Transfer) -> Option<&str> {
+        let services = self.services_of_running_dump(transfer);
+        let is_ready = |app: &&AppSpec| {
+            !self.has_outdated_task(app.id()) && self.statuses(app.id()).any(|status| status.is_ready)
+        };
+        if services.iter().any(is_ready) { None } else { Some(services.first()?.id()) }
+    }
+
+    /// The service of a dump, if a user has stopped it.
+    pub(super) fn stopped_dump_service(&self, transfer: &Transfer) -> Option<&str> {
+        let services = self.services_of_running_dump(transfer);
+        if services.iter().any(|app| app.instances() > 0) { None } else { Some(services.first()?.id()) }
+    }
+
+    fn services_of_running_dump(&self, transfer: &Transfer) -> Vec<&AppSpec> {
+        match transfer.volumes.first() {
+            Some(volume) if is_dumping(transfer) => self.dump_services(&volume.name),
+            _ => Vec::new(),
+        }
+    }
+}

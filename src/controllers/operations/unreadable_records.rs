@@ -1,0 +1,137 @@
+//! Records that this version cannot read, because a later one has written them or because they are damaged.
+//!
+//! Such a record is not a missing one. Until a leader can read it or the operator discards it, no instance starts on its volumes,
+//! no transfer of them begins, and no update overwrites the record of a volume.
+
+use mesita_api::marathon::MarathonError;
+use mesita_api::transfers::{Phase, Purpose, Transfer, Volume};
+use mesita_api::volume_record::KEY_PREFIX;
+use mesita_base::time::Timestamp;
+use mesita_definitions::OperationRecord;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::records::{Records, RecordsDraft, TRANSFER};
+use super::transfer_plan::refused;
+use super::volume_groups::VolumeGroup;
+use crate::View;
+
+#[derive(Debug)]
+pub(super) struct UnreadableRecord {
+    /// A sentence with the remedy.
+    problem: String,
+    /// The volumes that it holds.
+    volumes: Vec<String>,
+}
+
+/// The members of a transfer that say which volumes it may be changing.
+#[derive(Deserialize)]
+struct TransferOutline {
+    volumes: Vec<VolumeOutline>,
+    ended: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct VolumeOutline {
+    name: String,
+}
+
+/// The number in the key of a transfer, of a record that belongs to one, or of a clean-up.
+fn number_in(key: &str) -> Option<u64> {
+    if key.starts_with(KEY_PREFIX) {
+        return None;
+    }
+    key.split(['/', '.']).nth(1)?.parse().ok()
+}
+
+impl UnreadableRecord {
+    pub(super) fn new(key: &str, text: &str, error: &serde_json::Error) -> Self {
+        let mut volumes = Vec::new();
+        // Without even that much, the stamps of the copies still keep a service from starting on the wrong one.
+        if let Ok(TransferOutline { volumes: named, ended: None }) = serde_json::from_str(text) {
+            volumes.extend(named.into_iter().map(|volume| volume.name));
+        }
+        let remedy = if let Some(name) = key.strip_prefix(KEY_PREFIX) {
+            volumes.push(name.to_owned());
+            format!(
+                "`mesita volume use {name} NODE` discards it, and goes on with the data on the volume's node"
+            )
+        } else if let Some(number) = number_in(key) {
+            format!("`mesita volume cancel {number}` discards it")
+        } else {
+            "the next operation of its kind replaces it".to_owned()
+        };
+        let problem = format!(
+            "the record {key} cannot be read; if a later version has written it, upgrade all masters. Otherwise {remedy} ({error})"
+        );
+        Self { problem, volumes }
+    }
+}
+
+impl Records {
+    /// The keys of the records that cannot be read, each with a sentence for the operator.
+    pub fn unreadable(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.unreadable.iter().map(|(key, record)| (key.as_str(), record.problem.as_str()))
+    }
+
+    /// The volumes that these records hold.
+    pub(super) fn unreadable_volumes(&self) -> impl Iterator<Item = &String> {
+        self.unreadable.values().flat_map(|record| &record.volumes)
+    }
+
+    /// The problem of a record that holds this volume.
+    pub(super) fn unreadable_hold(&self, volume: &str) -> Option<&str> {
+        let record =
+            self.unreadable.values().find(|record| record.volumes.iter().any(|name| name == volume))?;
+        Some(&record.problem)
+    }
+
+    pub(super) fn is_volume_unreadable(&self, volume: &str) -> bool {
+        self.unreadable.keys().any(|key| key.strip_prefix(KEY_PREFIX) == Some(volume))
+    }
+
+    /// A number that no transfer has, whether it can be read or not.
+    pub(super) fn next_transfer_number(&self) -> u64 {
+        let unreadable = self.unreadable.keys().filter(|key| key.starts_with(TRANSFER));
+        let numbers =
+            unreadable.filter_map(|key| number_in(key)).chain(self.transfers.keys().last().copied());
+        numbers.max().map_or(1, |highest| highest + 1)
+    }
+}
+
+impl View {
+    /// The update that discards the unreadable records with this number, if there are some.
+    pub(super) fn discard_numbered_records(&self, number: u64) -> Option<RecordsDraft> {
+        let mut draft = RecordsDraft::new(self.state());
+        for key in self.records().unreadable.keys().filter(|key| number_in(key) == Some(number)) {
+            draft.update.records.push(OperationRecord { key: key.clone(), value: None });
+        }
+        if draft.has_changes() { Some(draft) } else { None }
+    }
+
+    /// Discards the unreadable record of a volume. The nodes then report its copies anew.
+    pub(super) fn discard_volume_record(
+        &self,
+        name: &str,
+        node: &str,
+        now: Timestamp,
+    ) -> Result<(Transfer, RecordsDraft), MarathonError> {
+        let machine = self.agent_named(node)?.machine();
+        if let Some(home) = self.home(name).filter(|home| home.machine.host != machine.host)
+            && self.is_reachable(&home.machine.agent_id)
+        {
+            return refused(format!("{name} is on {}; name that node", home.machine.name));
+        }
+        let volumes = vec![Volume { name: name.to_owned(), ..Volume::default() }];
+        let group = VolumeGroup { volumes, ..VolumeGroup::default() };
+        let mut transfer = self.new_transfer(Purpose::UseCopy, group, machine.clone(), machine, now);
+        transfer.phase = Phase::Done;
+        transfer.ended = Some(transfer.started);
+        transfer.warnings.push(format!(
+            "the cluster forgets the backups of {name}, and the schedules that no service declares; the archives stay"
+        ));
+        let mut draft = self.begin_transfer(&transfer);
+        draft.update.records.push(OperationRecord { key: format!("{KEY_PREFIX}{name}"), value: None });
+        Ok((transfer, draft))
+    }
+}

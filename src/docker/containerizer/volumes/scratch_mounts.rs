@@ -1,0 +1,230 @@
+//! The mounts of the copy of a service's container. It may write where the service does, but changes only the backup.
+//!
+//! | the service has | the copy gets |
+//! |---|---|
+//! | a volume of the backup | the unpacked files |
+//! | another volume to which it writes | a new volume |
+//! | a small host path to which it writes | a private copy |
+//! | one with large logs or with sockets | an empty directory |
+//! | another large one | the same, but only to read |
+//! | a volume or a path that it reads | the same, unless it is a socket or a device |
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
+
+use bollard::models::{ContainerInspectResponse, Mount, MountPoint, MountType};
+
+use crate::containerizer::binds::bind_mount;
+
+/// The only top member of the archive of a mount.
+pub(super) const MOUNT_MEMBER: &str = "source";
+/// Secrets and configuration files are smaller.
+pub(super) const MAX_MOUNT_BYTES: usize = 4 << 20;
+/// A directory below one of these has nothing that a program needs for its start.
+const RUNTIME_DIRECTORIES: [&str; 4] = ["log", "logs", "run", "tmp"];
+
+/// Chooses the mounts, and makes the private directories below `work`. Blocks.
+pub(super) fn scratch_mounts(
+    original: &ContainerInspectResponse,
+    volumes: &BTreeMap<String, PathBuf>,
+    work: &Path,
+) -> io::Result<Vec<Mount>> {
+    let host = original.host_config.clone().unwrap_or_default();
+    let typed = host.mounts.unwrap_or_default();
+    let is_private = |mount: &&Mount| matches!(mount.typ, Some(MountType::TMPFS | MountType::IMAGE));
+    let mut mounts: Vec<Mount> = typed.iter().filter(is_private).cloned().collect();
+    for point in original.mounts.iter().flatten() {
+        let defined = typed.iter().find(|mount| mount.target == point.destination);
+        let is_tmpfs = host.tmpfs.iter().flatten().any(|(path, _)| point.destination.as_ref() == Some(path));
+        if is_tmpfs || defined.as_ref().is_some_and(is_private) {
+            continue;
+        }
+        let subpath = defined.and_then(|mount| mount.volume_options.as_ref()?.subpath.as_deref());
+        mounts.extend(scratch_mount(point, subpath.unwrap_or_default(), volumes, work)?);
+    }
+    Ok(mounts)
+}
+
+fn scratch_mount(
+    point: &MountPoint,
+    subpath: &str,
+    volumes: &BTreeMap<String, PathBuf>,
+    work: &Path,
+) -> io::Result<Option<Mount>> {
+    let target = point.destination.clone();
+    let bind = |path: PathBuf, is_read_only| {
+        Some(bind_mount(path.display().to_string(), target.clone(), is_read_only))
+    };
+    if let Some(root) = point.name.as_ref().and_then(|name| volumes.get(name)) {
+        return Ok(bind(part_of_volume(root, subpath)?, false));
+    }
+    let is_written = point.rw == Some(true);
+    if is_written && point.name.is_some() {
+        return Ok(Some(Mount { typ: Some(MountType::VOLUME), target, ..Mount::default() }));
+    }
+    let Some(source) = point.source.as_ref().map(PathBuf::from).filter(|path| path.exists()) else {
+        return Ok(if is_written { bind(empty_directory(work)?, false) } else { None });
+    };
+    let source = source.canonicalize()?;
+    // A socket takes requests even if it is read-only.
+    if !source.is_file() && !source.is_dir() {
+        return Ok(None);
+    }
+    if !is_written {
+        let part = if subpath.is_empty() { source.clone() } else { source.join(subpath).canonicalize()? };
+        return Ok(if part.starts_with(&source) { bind(part, true) } else { None });
+    }
+    if let Some(packed) = pack_if_small(&source) {
+        match unpack(packed.as_slice(), work) {
+            // A node without root cannot give the copies their owners.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            copy => return Ok(bind(copy?, false)),
+        }
+    }
+    let mut names = target.iter().flat_map(|path| path.split('/'));
+    if source.is_dir() && names.any(|name| RUNTIME_DIRECTORIES.contains(&name)) {
+        return Ok(bind(empty_directory(work)?, false));
+    }
+    Ok(bind(source, true))
+}
+
+/// The directory of a `subpath`, which an empty volume does not have yet. A link in the backup must not lead out of it.
+fn part_of_volume(root: &Path, subpath: &str) -> io::Result<PathBuf> {
+    let root = root.canonicalize()?;
+    let owner = root.metadata()?;
+    let mut path = root.clone();
+    for name in Path::new(subpath).components() {
+        path.push(name);
+        if matches!(name, Component::Normal(_)) && !path.is_symlink() && !path.exists() {
+            fs::create_dir(&path)?;
+            chown(&path, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        path = path.canonicalize()?;
+        if !path.starts_with(&root) {
+            return Err(io::Error::other(format!("the subpath {subpath} leads out of the backup")));
+        }
+    }
+    Ok(path)
+}
+
+/// Any user of the container may write to it. `work` keeps the other users of this machine out.
+fn empty_directory(work: &Path) -> io::Result<PathBuf> {
+    let path = tempfile::tempdir_in(work)?.keep();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o1777))?;
+    Ok(path)
+}
+
+pub(super) fn pack<W: io::Write>(source: &Path, to: W) -> io::Result<W> {
+    let mut builder = tar::Builder::new(to);
+    builder.follow_symlinks(false);
+    match source.is_dir() {
+        true => builder.append_dir_all(MOUNT_MEMBER, source)?,
+        false => builder.append_path_with_name(source, MOUNT_MEMBER)?,
+    }
+    builder.into_inner()
+}
+
+/// A file or directory as a tar archive. `None` if it is too large, or has something else, such as a socket.
+pub(super) fn pack_if_small(source: &Path) -> Option<Vec<u8>> {
+    let room = (source.is_dir() || source.is_file()).then(|| vec![0; MAX_MOUNT_BYTES].into_boxed_slice())?;
+    let packed = pack(source, io::Cursor::new(room)).ok()?;
+    Some(packed.get_ref()[..packed.position().try_into().ok()?].to_vec())
+}
+
+/// The path of an entry that is a file or a directory, and no link or device.
+pub(super) fn inside(directory: &Path, name: &str) -> io::Result<PathBuf> {
+    let path = directory.join(name);
+    let kind = path.symlink_metadata()?.file_type();
+    let is_plain = (kind.is_file() || kind.is_dir()) && !directory.is_symlink();
+    is_plain.then_some(path).ok_or_else(|| io::Error::other(format!("{name} is no plain file")))
+}
+
+/// Unpacks what [`pack`] has written into a new directory below `work`. Returns the path of the copy.
+pub(super) fn unpack(packed: impl io::Read, work: &Path) -> io::Result<PathBuf> {
+    let root = tempfile::tempdir_in(work)?.keep();
+    let mut archive = tar::Archive::new(packed);
+    archive.set_preserve_ownerships(true);
+    archive.unpack(&root)?;
+    inside(&root, MOUNT_MEMBER)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The mounts of a copy whose volume `data` is the directory `backup`.
+    fn mounts_of(original: Value, root: &Path) -> io::Result<Vec<Mount>> {
+        let volumes = [("data".to_owned(), root.join("backup"))].into();
+        scratch_mounts(&serde_json::from_value(original).unwrap(), &volumes, &root.join("work"))
+    }
+
+    fn machine() -> (tempfile::TempDir, PathBuf) {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().canonicalize().unwrap();
+        for name in ["backup", "work", "config", "large", "sockets"] {
+            fs::create_dir(root.join(name)).unwrap();
+        }
+        (folder, root)
+    }
+
+    #[test]
+    fn a_copy_can_write_where_its_service_does_and_changes_nothing_but_the_backup() {
+        let (_folder, root) = machine();
+        fs::write(root.join("config/my.cnf"), "port").unwrap();
+        fs::write(root.join("large/file"), vec![1; MAX_MOUNT_BYTES]).unwrap();
+        let _listener = UnixListener::bind(root.join("sockets/db")).unwrap();
+        let written = |source: &str, target: &str| json!({ "Source": root.join(source), "Destination": target, "RW": true });
+        let points = json!([
+            { "Name": "data", "Source": root, "Destination": "/data", "RW": true },
+            { "Name": "other", "Source": root, "Destination": "/other", "RW": true },
+            { "Source": root.join("config"), "Destination": "/read", "RW": false },
+            written("config", "/config"), written("large", "/models"), written("large", "/var/log/db"),
+            written("sockets", "/var/run/db"), written("sockets/db", "/socket"), written("missing", "/exports"),
+        ]);
+        let mounts = mounts_of(json!({ "Mounts": points }), &root).unwrap();
+        let describe = |mount: &Mount| {
+            let target = mount.target.as_ref().unwrap();
+            let Some(source) = &mount.source else { return format!("{target} new") };
+            let place = Path::new(source).strip_prefix(&root).unwrap().iter().next().unwrap().display();
+            let mode = if mount.read_only == Some(true) { "ro" } else { "rw" };
+            format!("{target} {place} {mode} {}", fs::read_dir(source).unwrap().count())
+        };
+        assert_eq!(
+            Vec::from_iter(mounts.iter().map(describe)),
+            [
+                "/data backup rw 0",
+                "/other new",
+                "/read config ro 1",
+                "/config work rw 1",
+                "/models large ro 1",
+                "/var/log/db work rw 0",
+                "/var/run/db work rw 0",
+                "/exports work rw 0",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_subpath_is_created_in_an_empty_volume_and_never_leads_out_of_it() {
+        let (_folder, root) = machine();
+        std::os::unix::fs::symlink(root.join("config"), root.join("backup/link")).unwrap();
+        let with_subpath = |subpath: &str| {
+            let original = json!({
+                "HostConfig": { "Mounts": [{ "Target": "/part", "VolumeOptions": { "Subpath": subpath } }] },
+                "Mounts": [{ "Name": "data", "Destination": "/part", "RW": true }],
+            });
+            mounts_of(original, &root).map(|mut mounts| PathBuf::from(mounts.remove(0).source.unwrap()))
+        };
+        assert_eq!(with_subpath("pg/15").unwrap(), root.join("backup/pg/15"));
+        for subpath in ["link/new", "../config/new", "/etc"] {
+            assert!(with_subpath(subpath).unwrap_err().to_string().contains("leads out"), "{subpath}");
+        }
+        assert!(!root.join("config/new").exists());
+    }
+}

@@ -1,0 +1,198 @@
+//! The proof that a dump can be loaded, and the settings with which it is.
+
+use mesita_api::backup_policy::BACKUPS;
+use mesita_api::projects::ServiceDefinition;
+use mesita_api::transfers::{Progress, TransferRequest};
+use mesita_api::volume_orders::{OrderState, Step, TransferError};
+use mesita_definitions::Command;
+use serde_json::{Value, json};
+
+use super::copies::{Disks, backup, mounting, restore};
+use super::releases::{apply, service};
+use crate::core::{Effect, Input};
+
+/// A database whose dumps only a user begins.
+fn dumping(changes: Value) -> Value {
+    let mut policy = json!({ "volume": "data", "to": "node:node-c", "schedule": "0 0 29 2 *", "dump": "print", "load": "read" });
+    policy.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+    let mut app = mounting("/db", &["data:/data"]);
+    app["labels"] = json!({ BACKUPS: json!([policy]).to_string() });
+    app
+}
+
+fn dump() -> TransferRequest {
+    TransferRequest::Backup { volume: "data".to_owned(), store: None, hooks: None, copy: None, pauses: false }
+}
+
+fn verify() -> TransferRequest {
+    TransferRequest::Verify { volume: "data".to_owned(), backup: None, command: None }
+}
+
+impl Disks {
+    fn with_dumps(changes: Value) -> Self {
+        let mut disks = Self::running(&[dumping(changes)]);
+        disks.create_key();
+        disks.run(16);
+        disks
+    }
+
+    fn deploy(&mut self, app: Value) {
+        self.nodes.script.put(&[app]);
+        self.run(3);
+    }
+
+    fn is_proved(&self) -> bool {
+        self.nodes.script.core.records.unloaded_dumps().count() == 0
+    }
+
+    fn verifies_next_dump(&mut self) -> bool {
+        self.orders.clear();
+        assert_eq!(self.transfer(dump())["phase"], "done");
+        self.orders.iter().any(|order| matches!(order.step, Step::Verify { .. }))
+    }
+
+    fn begin_with_load(&mut self, request: &TransferRequest, load: &str) -> Result<(), String> {
+        let script = &mut self.nodes.script;
+        let begun = script.core.view().answer_begin(request, Some(load), false, script.now.wall);
+        let (_, update) = begun.map_err(|refusal| refusal.to_string())?;
+        script.apply(Command::Operations(Box::new(update.unwrap())));
+        self.run(5);
+        Ok(())
+    }
+
+    fn withheld_order(&mut self) -> Option<Effect> {
+        self.nodes
+            .script
+            .effects
+            .extract_if(.., |effect| matches!(effect, Effect::OrderVolumes { .. }))
+            .last()
+    }
+}
+
+#[test]
+fn dumps_are_verified_until_one_loads_and_again_after_a_new_command_or_image() {
+    let mut disks = Disks::with_dumps(json!({}));
+    disks.fault =
+        |step| matches!(step, Step::Verify { .. }).then(|| OrderState::Failed(TransferError::lasting("no")));
+    assert!(disks.verifies_next_dump() && disks.verifies_next_dump() && !disks.is_proved());
+    disks.fault = |_| None;
+    assert!(disks.verifies_next_dump() && disks.is_proved());
+
+    let mut app = dumping(json!({ "keep": { "last": 3 } }));
+    app["env"] = json!({ "MODE": "fast" });
+    disks.deploy(app);
+    assert!(disks.is_proved() && !disks.verifies_next_dump());
+
+    let new_command = dumping(json!({ "dump": "print more" }));
+    let mut new_image = new_command.clone();
+    new_image["container"]["docker"]["image"] = json!("y");
+    for app in [new_command, new_image] {
+        disks.deploy(app);
+        assert_eq!(disks.transfer(verify())["phase"], "done");
+        assert!(!disks.is_proved(), "an earlier dump says nothing about the new ones");
+        assert!(disks.verifies_next_dump() && disks.is_proved());
+    }
+}
+
+#[test]
+fn with_verify_false_only_a_load_with_the_declared_command_ends_the_warning() {
+    let mut disks = Disks::with_dumps(json!({ "verify": false }));
+    assert!(!disks.verifies_next_dump() && !disks.is_proved());
+    disks.begin_with_load(&verify(), "by hand").expect("begun");
+    assert!(disks.listed("backups")[0]["verified"].is_string() && !disks.is_proved());
+    disks.transfer(restore("data", false));
+    assert!(disks.is_proved());
+
+    disks.withheld = Some(("data", |step| matches!(step, Step::Verify { .. })));
+    disks.transfer(verify());
+    disks.deploy(dumping(json!({ "verify": false, "load": "read better" })));
+    disks.withheld = None;
+    disks.run(2);
+    assert!(!disks.is_proved(), "that verification had the earlier command");
+    disks.transfer(verify());
+    assert!(disks.is_proved(), "a corrected load needs no new dump");
+
+    disks.deploy(mounting("/db", &["data:/data"]));
+    let mut keys = disks.nodes.script.state.operations().records().keys();
+    assert_eq!(keys.find(|key| key.contains("load") || key.contains("proof")), None);
+}
+
+#[test]
+fn a_restore_on_another_machine_gets_the_settings_of_today_and_the_given_load() {
+    let mut disks = Disks::with_dumps(json!({}));
+    disks.transfer(dump());
+    let mut app = dumping(json!({}));
+    app["env"] = json!({ "PASSWORD": "changed since" });
+    disks.deploy(app);
+    disks.deploy(mounting("/report", &["data:/data:ro"]));
+    disks.lose("a");
+    disks.withheld = Some(("data", |step| matches!(step, Step::Fetch { .. })));
+    disks.begin_with_load(&restore("data", false), "by hand").expect("begun");
+    let Some(Effect::OrderVolumes { order, .. }) = disks.withheld_order() else { panic!("no order") };
+    let settings = disks.nodes.script.core.load_settings(&order).expect("settings");
+    assert_eq!(settings.loads(Some("print"), "read"), ["by hand"]);
+    assert!(matches!(&settings.tasks[..], [db] if format!("{db:?}").contains("changed since")));
+}
+
+#[test]
+fn a_load_that_would_be_ignored_is_refused() {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    for (request, load, words) in [
+        (restore("data", false), "psql", "no dump; leave out --load"),
+        (verify(), " ", "needs a shell command"),
+        (backup("data"), "psql", "only a restore or a verification"),
+    ] {
+        let refusal = disks.begin_with_load(&request, load).expect_err(words);
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
+
+#[test]
+fn a_dump_waits_for_a_service_that_restarts_and_does_not_end_it_again_and_again() {
+    let mut disks = Disks::with_dumps(json!({}));
+    disks.withheld = Some(("data", |step| matches!(step, Step::Dump(_))));
+    disks.end_database();
+    disks.nodes.begin(dump()).expect("begun");
+    disks.answer();
+    assert!(disks.withheld_order().is_none());
+    assert_eq!(disks.nodes.transfer(1)["progress"]["activity"], "waiting until /db is healthy");
+    let working = OrderState::Working(Progress { bytes: 1, ..Progress::default() });
+    let cut_off = OrderState::Failed(TransferError::passing("exit code 137"));
+    for state in [&working, &cut_off, &working, &cut_off] {
+        disks.run(5);
+        let Some(Effect::OrderVolumes { round, .. }) = disks.withheld_order() else {
+            panic!("no order for {state:?}: {}", disks.nodes.transfer(1))
+        };
+        disks.nodes.script.handle(Input::OrderAnswered { round, state: state.clone() });
+    }
+    disks.run(1);
+    assert_eq!(disks.nodes.transfer(1)["phase"], "failed");
+}
+
+#[test]
+fn the_dump_of_a_stopped_service_fails_at_once() {
+    let mut disks = Disks::with_dumps(json!({}));
+    let mut app = dumping(json!({}));
+    app["instances"] = json!(0);
+    disks.deploy(app);
+    assert_eq!(disks.transfer(dump())["problem"], "a dump needs its service, and /db is stopped; start it");
+}
+
+#[test]
+fn a_release_warns_of_an_unproved_dump_and_refuses_one_that_needs_a_device() {
+    let with_device = |changes| {
+        let declared = dumping(changes);
+        let mut app = service("db", 1, "").app;
+        app["labels"][BACKUPS] = declared["labels"][BACKUPS].clone();
+        app["container"] = declared["container"].clone();
+        let parameters = app["container"]["docker"]["parameters"].as_array_mut().unwrap();
+        parameters.push(json!({ "key": "device", "value": "/dev/sdb" }));
+        apply(&[ServiceDefinition { app, ..ServiceDefinition::default() }])
+    };
+    let script = &mut Disks::running(&[mounting("/web", &[])]).nodes.script;
+    let refusal = script.try_release(&with_device(json!({}))).expect_err("refused").to_string();
+    assert!(refusal.contains("a copy of /shop/db, which gets no devices"), "{refusal}");
+    let warnings = script.release(&with_device(json!({ "verify": true }))).warnings.concat();
+    assert!(warnings.contains("the dump of data has never been loaded"), "{warnings}");
+}
