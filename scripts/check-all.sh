@@ -67,7 +67,10 @@ hosts='mesita root ip dockerd curl jq'
 shop="$hosts psql openssl image=postgres:15 image=python:3.11"
 check recipes "$hosts image=postgres:15 image=mariadb:10.11 image=redis:7 image=sqlite:local" scripts/recipes.sh
 check production "$shop" scripts/production.sh
-check disaster "$shop weed age zstd" scripts/disaster.sh
+check disaster-three-machines "$shop weed age zstd" scripts/disaster.sh
+for variant in one-machine new-password; do
+    check "disaster-$variant" "$shop weed age zstd" "scripts/disaster.sh --$variant"
+done
 check returning-hosts "$hosts image=busybox" scripts/returning-hosts.sh
 check migration-kills "$shop" 'STAGES=kills scripts/migration.sh'
 check migration-loss "$shop weed" 'STAGES=loss scripts/migration.sh'

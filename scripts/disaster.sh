@@ -1,11 +1,27 @@
 #!/usr/bin/env bash
+# disaster.sh [--one-machine] [--new-password]
+#
 # Runs a shop with PostgreSQL, uploads, a secret, a built image and HTTPS on three hosts, and backs it up to SeaweedFS while a client
 # writes. Then it erases the hosts and the project's folder, and brings the shop back on three new hosts with the five commands of
 # docs/guides/backups.md. No request may fail during the backups, and no row or file of the last ones may be missing.
+# The database is dumped by the recipe in that guide.
+#
+#   --one-machine   has one host before the loss, and one after it
+#   --new-password  changes the password of the database after its last dump; only the new one may work after the restore
 #
 # Needs root, weed, age, zstd, psql, jq, openssl, and Docker with the images postgres:15 and python:3.11. KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+old_hosts=(one two three)
+new_hosts=(four five six)
+changes_password=false
+for flag in "$@"; do
+    case $flag in
+    --one-machine) old_hosts=(one) new_hosts=(four) ;;
+    --new-password) changes_password=true ;;
+    *) echo "usage: $0 [--one-machine] [--new-password]" >&2; exit 2 ;;
+    esac
+done
 work=$(mktemp -d)
 program=$work/mesita
 cp "${MESITA:-target/release/mesita}" "$program"
@@ -14,7 +30,10 @@ cp "${MESITA:-target/release/mesita}" "$program"
 trap cleanup EXIT
 # The host on which commands run.
 desk=one
-password=password-$SRANDOM
+# The host to which the client sends its orders.
+entry=${old_hosts[-1]}
+first_password=password-$SRANDOM
+password=$first_password
 
 fail() { echo "$*" >&2; exit 1; }
 mesita() { (cd "$work" && on "$desk" "$program" "$@"); }
@@ -23,6 +42,9 @@ has_requests() { [ "$(wc -l <"$work/requests.log")" -ge "$1" ]; }
 fetch() { in_namespace client curl --silent --show-error --fail --noproxy '*' "$@"; }
 ask_shop() { fetch --cacert "$work/certificate.pem" --resolve "orders.example:443:${address[$1]}" "${@:2}" "https://orders.example/$1"; }
 ask_store() { fetch --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' "$endpoint/backups/$1"; }
+
+# ask_database PASSWORD STATEMENT
+ask_database() { in_namespace client psql -qAtX "postgres://postgres:$1@${address[$desk]}/postgres" -c "$2"; }
 
 # join HOST ARGUMENTS…
 join() { MESITA_JOIN_TOKEN=$token start_node "$1" --join "${address[$desk]}:5052" --peer-addr "${address[$1]}:5052" "${@:2}"; }
@@ -35,31 +57,44 @@ add_hosts() {
     done
 }
 
+# Prints a compose file with the guide's recipe, for the default database of the image.
+print_recipe() {
+    local recipe
+    recipe=$(sed -n '/^# PostgreSQL/,/^---$/p' docs/guides/backups.md | sed '$d; s/\<shop\>/postgres/g; s/^/        /')
+    [[ $recipe == *dump:*load:* ]] || fail "docs/guides/backups.md has no recipe for PostgreSQL"
+    printf 'volumes:\n  data:\n    x-mesita:\n      backup:\n%s\n' "$recipe"
+}
+
+deploy() {
+    PASSWORD=$password S3_ENDPOINT=$endpoint mesita deploy --file=project/{compose,backed-up,recipe}.yaml \
+        >"$work/deploy.log" 2>&1 || fail "$(<"$work/deploy.log")"
+    wait_until "HTTPS" ask_shop "$entry"
+}
+
 open_shop() {
-    add_hosts one two three
+    add_hosts "${old_hosts[@]}"
     # The build on the host reaches no package index either.
     docker build --quiet --tag orders-web:local testdata/compose-stacks/orders >/dev/null 2>"$work/build.log" || fail "$(<"$work/build.log")"
     docker save orders-web:local | on one docker load --quiet >/dev/null
     on one docker tag orders-web:local python:3.11
     start_node one --bootstrap --peer-addr "${address[one]}:5052"
     token=$(mesita cluster join-token --expires 1h 2>/dev/null)
-    join two && join three
-    wait_until "three masters" has_voters 3
+    for host in "${old_hosts[@]:1}"; do join "$host"; done
+    wait_until "all masters" has_voters "${#old_hosts[@]}"
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN=orders.example \
         -addext subjectAltName=DNS:orders.example -keyout "$work/key.pem" -out "$work/certificate.pem" 2>/dev/null
     cat "$work/certificate.pem" "$work/key.pem" | mesita secret set ingress/certificates/orders >/dev/null
     printf key:secret | mesita secret set backup/s3 >/dev/null
     mesita volume backup-key recovery.key >/dev/null
     cp -R testdata/compose-stacks/orders "$work/project"
-    PASSWORD=$password S3_ENDPOINT=$endpoint mesita deploy --file project/compose.yaml --file project/backed-up.yaml \
-        >"$work/deploy.log" 2>&1 || fail "$(<"$work/deploy.log")"
-    wait_until "HTTPS" ask_shop two
+    print_recipe >"$work/project/recipe.yaml"
+    deploy
 }
 
 # `expected` gets the orders that were acknowledged before the last backups began.
 back_up() {
     local client failed
-    nsenter "--net=/run/netns/$prefix-client" python3 scripts/production_client.py "$work/certificate.pem" "${address[two]}" >"$work/requests.log" &
+    nsenter "--net=/run/netns/$prefix-client" python3 scripts/production_client.py "$work/certificate.pem" "${address[$entry]}" >"$work/requests.log" &
     client=$!
     for count in 50 200; do
         wait_until "$count requests" has_requests "$count"
@@ -74,8 +109,16 @@ back_up() {
     [ "$failed" -eq 0 ]
 }
 
+# The backup of the uploads brings the new settings into the bucket, where the dump keeps the old ones.
+change_password() {
+    password=changed-$SRANDOM
+    ask_database "$first_password" "ALTER ROLE postgres PASSWORD '$password'"
+    deploy
+    mesita volume backup orders_uploads
+}
+
 erase() {
-    for host in one two three; do power_off "$host"; done
+    for host in "${old_hosts[@]}"; do power_off "$host"; done
     awk -v below="$work/" 'index($2, below) == 1 { print $2 }' /proc/mounts | sort -r | xargs -r umount --lazy
     wait_until "the end of the hosts" rm -rf --one-file-system "$work"/{one,two,three,project,key.pem}
 }
@@ -84,7 +127,7 @@ erase() {
 check_bucket() {
     local keys key readable=0
     mapfile -t keys < <(ask_store '' | grep -oP '(?<=<Key>)[^<]*[^/](?=</Key>)')
-    printf '%s\n' "$password" web.py 'PRIVATE KEY' | cat - "$work/expected" >"$work/private"
+    printf '%s\n' "$first_password" "$password" web.py 'PRIVATE KEY' | cat - "$work/expected" >"$work/private"
     for key in "${keys[@]}"; do
         ask_store "$key" >"$work/object"
         ! grep -qFf "$work/private" "$work/object" || fail "$key has clear text"
@@ -97,25 +140,32 @@ check_bucket() {
 
 refuses_constraint() { ! mesita volume restore --lost 2>"$work/refusal.log" </dev/null && grep 'orders_data.*constraint' "$work/refusal.log"; }
 
-# The hosts have no systemd, so `mesita node` stands for `mesita node install`.
-recover() {
-    local began
-    add_hosts four five six
-    desk=four began=$SECONDS
-    token=$(AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret mesita cluster restore s3://backups/orders --s3-endpoint "$endpoint" \
-        --key-file recovery.key --data-dir four/data --yes --json | jq -er .join_token)
+# The hosts have no systemd, so `mesita node` stands for `mesita node install`. The database is bound to the name `one`.
+start_new_nodes() {
+    if [ "${#new_hosts[@]}" -eq 1 ]; then
+        start_node four --peer-addr "${address[four]}:5052" --name one
+        return
+    fi
     start_node four --peer-addr "${address[four]}:5052"
     join five
-    # The database is bound to the name `one`, which no machine has yet.
     wait_until "the refusal" refuses_constraint
     cat "$work/refusal.log"
     join six --name one
-    wait_until "three masters" has_voters 3
-    for host in four five six; do
+}
+
+recover() {
+    local began
+    add_hosts "${new_hosts[@]}"
+    desk=four began=$SECONDS
+    token=$(AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret mesita cluster restore s3://backups/orders --s3-endpoint "$endpoint" \
+        --key-file recovery.key --data-dir four/data --yes --json | jq -er .join_token)
+    start_new_nodes
+    wait_until "all masters" has_voters "${#new_hosts[@]}"
+    for host in "${new_hosts[@]}"; do
         [ -z "$(on "$host" docker ps --all --quiet)" ] || fail "$host has started a service before the restore"
     done
     mesita volume restore --lost --yes
-    for host in four five six; do wait_until "HTTPS on $host" ask_shop "$host" --request POST; done
+    for host in "${new_hosts[@]}"; do wait_until "HTTPS on $host" ask_shop "$host" --request POST; done
     echo "recovery: the shop takes orders after $((SECONDS - began)) s"
 }
 
@@ -123,10 +173,17 @@ count_missing() { sort | comm -23 "$work/expected" - | wc -l; }
 
 check_data() {
     local rows files
-    rows=$(in_namespace client psql -qAtX "postgres://postgres:$password@${address[$desk]}/postgres" -c 'SELECT id FROM orders' | count_missing)
+    rows=$(ask_database "$password" 'SELECT id FROM orders' | count_missing)
     files=$(mesita exec /orders/web sh -c 'grep -rh . /uploads' </dev/null | count_missing)
     echo "$(wc -l <"$work/expected") orders before the last backups: $rows rows and $files files are missing"
     [ "$rows" -eq 0 ] && [ "$files" -eq 0 ]
+}
+
+check_old_password() {
+    local answer
+    ! answer=$(ask_database "$first_password" 'SELECT 1' 2>&1) || fail "the database accepts the password from the time of its dump"
+    [[ $answer == *'password authentication failed'* ]] || fail "$answer"
+    echo "password: the database accepts the new one, and refuses the old one"
 }
 
 connect client
@@ -134,7 +191,9 @@ start_store
 endpoint=http://${address[client]}:8333
 open_shop
 back_up
+if "$changes_password"; then change_password; fi
 erase
 check_bucket
 recover
 check_data
+if "$changes_password"; then check_old_password; fi
