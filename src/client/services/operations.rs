@@ -96,7 +96,7 @@ impl JointTransfers {
     }
 }
 
-enum Beginning {
+enum BeginOutcome {
     Begun(Box<JointTransfers>),
     /// Something else goes on, after which the same request may succeed.
     Busy(ClientError),
@@ -151,12 +151,12 @@ impl OperationClient {
     /// The same for a request that may begin several, as the restore of replicas does. They end together.
     pub async fn begin_joint(&self, request: &TransferRequest, is_dry_run: bool) -> Result<JointTransfers> {
         match self.try_begin(request, is_dry_run).await? {
-            Beginning::Begun(transfers) => Ok(*transfers),
-            Beginning::Busy(refusal) => Err(refusal),
+            BeginOutcome::Begun(transfers) => Ok(*transfers),
+            BeginOutcome::Busy(refusal) => Err(refusal),
         }
     }
 
-    async fn try_begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Beginning> {
+    async fn try_begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<BeginOutcome> {
         let path = format!("{TRANSFERS_PATH}?dryRun={is_dry_run}");
         let mut body = json!(request);
         if let Some(load) = &self.load {
@@ -166,8 +166,8 @@ impl OperationClient {
             let reply = self.client.post(&path, &body).await?;
             let is_conflict = reply.status() == 409;
             match self.services.check(reply) {
-                Err(refusal) if is_conflict => Ok(Beginning::Busy(refusal)),
-                answer => Ok(Beginning::Begun(typed(answer?)?)),
+                Err(refusal) if is_conflict => Ok(BeginOutcome::Busy(refusal)),
+                answer => Ok(BeginOutcome::Begun(typed(answer?)?)),
             }
         };
         self.through_election(ask).await

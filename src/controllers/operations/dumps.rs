@@ -118,6 +118,13 @@ impl View {
         if services.iter().any(is_ready) { None } else { Some(services.first()?.id()) }
     }
 
+    /// The ids of the tasks in which a dump may run now.
+    pub(super) fn dump_tasks(&self, transfer: &Transfer) -> Vec<String> {
+        let services = self.services_of_running_dump(transfer);
+        let instances = services.iter().flat_map(|app| self.live_instances(app.id()));
+        instances.map(|instance| instance.task_id.clone()).collect()
+    }
+
     /// The service of a dump, if a user has stopped it.
     pub(super) fn stopped_dump_service(&self, transfer: &Transfer) -> Option<&str> {
         let services = self.services_of_running_dump(transfer);

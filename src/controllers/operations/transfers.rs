@@ -15,7 +15,7 @@ use std::time::Duration;
 use mesita_api::transfers::{
     OTHER_VOLUME_REMEDY, OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume,
 };
-use mesita_api::volume_orders::{OrderState, TransferError};
+use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
@@ -48,8 +48,8 @@ const STOPPED_FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_INTERRUPTIONS: u32 = 3;
 /// It also fails when so many attempts of a phase have made progress and then failed.
 const MAX_BROKEN_ATTEMPTS: u32 = 20;
-/// The same for a dump, which may itself be what ends its service, for example by the memory that it takes.
-const MAX_BROKEN_DUMPS: u32 = 2;
+/// A dump is tried in so many runs of its service. It may itself be what ends them, for example by the memory that it takes.
+const MAX_DUMPED_RUNS: usize = 2;
 /// How long a transfer waits for a one-off task or the run of a job, before it stops any service.
 const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long the services may take to become healthy with their new data.
@@ -70,6 +70,8 @@ pub(super) struct TransferWork {
     /// Why the last order has failed, until the next one makes progress.
     failure: Option<TransferError>,
     broken_attempts: u32,
+    /// For each run of the services in which a dump has begun, the ids of their tasks.
+    dumped_runs: Vec<Vec<String>>,
     bytes: Option<u64>,
     is_of_other_volume: bool,
     /// The last round before the surveys for which the work waits.
@@ -105,6 +107,7 @@ impl TransferWork {
             progress: None,
             failure: None,
             broken_attempts: 0,
+            dumped_runs: Vec::new(),
             bytes: None,
             is_of_other_volume: false,
             awaits_surveys: needs_surveys.then_some(agenda.round),
@@ -196,19 +199,36 @@ impl TransferWork {
         if transfer.phase == Phase::Storing && stalled >= SLOW_STORE_DELAY && !is_slow_upload(transfer) {
             return Some(view.let_others_pass(transfer));
         }
-        if self.progress.is_none() && stalled < DUMP_START_DELAY && view.awaited_by_dump(transfer).is_some() {
-            return None;
+        let run = view.dump_tasks(transfer);
+        if is_dumping(transfer) && self.progress.is_none() && !self.dumped_runs.contains(&run) {
+            if self.dumped_runs.len() >= MAX_DUMPED_RUNS && self.failure.is_some() {
+                return Some(view.end_transfer(
+                    transfer,
+                    Phase::Failed,
+                    self.failure_reason().as_deref(),
+                    now.wall,
+                ));
+            }
+            if stalled < DUMP_START_DELAY && view.awaited_by_dump(transfer).is_some() {
+                return None;
+            }
+            self.dumped_runs.push(run);
         }
-        self.retry_at.take_if(|at| *at <= now.mono);
+        self.give_order(turn, agenda, orders.swap_remove(self.done));
+        None
+    }
+
+    /// Gives the order of the present step, unless it awaits its answer or its next attempt.
+    fn give_order(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda, order: VolumeOrder) {
+        self.retry_at.take_if(|at| *at <= turn.now.mono);
         match self.retry_at {
             Some(at) => agenda.wake_at(at),
             None if self.round.is_none() => {
                 let round = *self.round.insert(agenda.next_round());
-                turn.commands.push(Command::OrderVolumes(round, Box::new(orders.swap_remove(self.done))));
+                turn.commands.push(Command::OrderVolumes(round, Box::new(order)));
             }
             None => {}
         }
-        None
     }
 }
 
@@ -395,8 +415,8 @@ impl View {
         if let Some(id) = self.stopped_dump_service(transfer) {
             return Some(format!("a dump needs its service, and {id} is stopped; start it"));
         }
-        let max_attempts = if is_dumping(transfer) { MAX_BROKEN_DUMPS } else { MAX_BROKEN_ATTEMPTS };
-        let is_final = |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= max_attempts;
+        let is_final =
+            |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
         if let Some(failure) = work.failure.as_ref().filter(is_final) {
             return Some(failure.reason.clone());
         }
@@ -430,6 +450,7 @@ impl View {
         let stalled = now.mono.since(work.advanced_at);
         if matches!(transfer.purpose, Purpose::Verify { .. })
             && work.progress.is_none()
+            && work.broken_attempts == 0
             && stalled >= SILENT_VERIFICATION_TIMEOUT
         {
             return Some(fail(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesita_api::transfers::{TRANSFERS_PATH, Transfer, TransferRequest};
 
-use super::{Beginning, JointTransfers, OperationClient, POLL_INTERVAL};
+use super::{BeginOutcome, JointTransfers, OperationClient, POLL_INTERVAL};
 use crate::services::client::member;
 use crate::services::projects::if_allowed;
 use crate::services::volumes::{self, ListedVolume};
@@ -26,8 +26,8 @@ impl OperationClient {
         let mut was_unexplained = false;
         loop {
             let refusal = match self.try_begin(request, is_dry_run).await? {
-                Beginning::Begun(transfers) => return Ok(*transfers),
-                Beginning::Busy(refusal) => refusal,
+                BeginOutcome::Begun(transfers) => return Ok(*transfers),
+                BeginOutcome::Busy(refusal) => refusal,
             };
             let transfers = self.transfers().await?;
             let backup = backup_in_the_way(&transfers, volume_of(request));
@@ -103,5 +103,34 @@ fn backup_in_the_way<'a>(transfers: &'a [Transfer], volume: &str) -> Option<&'a 
         Some(own) if own.only_reads() => Some(own),
         Some(_) => None,
         None => open.find(|transfer| transfer.only_reads()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each transfer is its action, its volume and its phase.
+    fn awaited(transfers: &[[&str; 3]]) -> Option<u64> {
+        let machine = json!({ "agentId": "S1", "host": "a", "name": "one" });
+        let file = json!({ "store": { "node": { "node": "one", "agentId": "S1", "directory": null } }, "name": "a.tar" });
+        let listed = transfers.iter().zip(1..).map(|([action, volume, phase], number)| {
+            json!({
+                "number": number, "action": action, "volumes": [{ "name": volume }], "phase": phase, "services": [],
+                "from": machine, "to": machine, "epoch": 1, "started": "2026-01-01T00:00:00.000Z", "file": file, "isScheduled": true,
+            })
+        });
+        let listed: Vec<Transfer> = serde_json::from_value(listed.collect()).expect("transfers");
+        backup_in_the_way(&listed, "data").map(|transfer| transfer.number)
+    }
+
+    #[test]
+    fn a_command_waits_for_a_backup_but_not_for_a_change_of_its_data() {
+        assert_eq!(awaited(&[["backup", "data", "copying"], ["backup", "log", "copying"]]), Some(1));
+        assert_eq!(awaited(&[["move", "data", "done"], ["backup", "log", "finishing"]]), Some(2));
+        assert_eq!(awaited(&[["backup", "data", "storing"], ["restore", "data", "copying"]]), None);
+        assert_eq!(awaited(&[["backup", "data", "failed"], ["move", "log", "copying"]]), None);
     }
 }

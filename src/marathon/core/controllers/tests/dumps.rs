@@ -1,7 +1,7 @@
 //! The proof that a dump can be loaded, and the settings with which it is.
 
 use mesita_api::backup_policy::BACKUPS;
-use mesita_api::projects::ServiceDefinition;
+use mesita_api::projects::{Leftovers, ProjectChange, Removal, ServiceDefinition};
 use mesita_api::transfers::{Progress, TransferRequest};
 use mesita_api::volume_orders::{OrderState, Step, TransferError};
 use mesita_definitions::Command;
@@ -60,12 +60,21 @@ impl Disks {
         Ok(())
     }
 
+    /// Lets the withheld order make progress, and then fail for a reason that may pass.
+    fn break_off(&mut self, reason: &str) {
+        let working = OrderState::Working(Progress { bytes: 1, ..Progress::default() });
+        for state in [working, OrderState::Failed(TransferError::passing(reason))] {
+            self.run(3);
+            let Some(Effect::OrderVolumes { round, .. }) = self.withheld_order() else { panic!("no order") };
+            self.nodes.script.handle(Input::OrderAnswered { round, state });
+        }
+    }
+
+    /// Takes the order that waits for its answer. Surveys have no volumes.
     fn withheld_order(&mut self) -> Option<Effect> {
-        self.nodes
-            .script
-            .effects
-            .extract_if(.., |effect| matches!(effect, Effect::OrderVolumes { .. }))
-            .last()
+        let effects = &mut self.nodes.script.effects;
+        let is_order = |effect: &Effect| matches!(effect, Effect::OrderVolumes { order, .. } if !order.volumes.is_empty());
+        Some(effects.remove(effects.iter().position(is_order)?))
     }
 }
 
@@ -157,17 +166,49 @@ fn a_dump_waits_for_a_service_that_restarts_and_does_not_end_it_again_and_again(
     disks.answer();
     assert!(disks.withheld_order().is_none());
     assert_eq!(disks.nodes.transfer(1)["progress"]["activity"], "waiting until /db is healthy");
-    let working = OrderState::Working(Progress { bytes: 1, ..Progress::default() });
-    let cut_off = OrderState::Failed(TransferError::passing("exit code 137"));
-    for state in [&working, &cut_off, &working, &cut_off] {
-        disks.run(5);
-        let Some(Effect::OrderVolumes { round, .. }) = disks.withheld_order() else {
-            panic!("no order for {state:?}: {}", disks.nodes.transfer(1))
-        };
-        disks.nodes.script.handle(Input::OrderAnswered { round, state: state.clone() });
+    for _ in 0..3 {
+        disks.break_off("a node does not answer");
     }
-    disks.run(1);
-    assert_eq!(disks.nodes.transfer(1)["phase"], "failed");
+    for phase in ["finishing", "failed"] {
+        disks.break_off("exit code 137");
+        disks.end_database();
+        disks.run(5);
+        assert_eq!(disks.nodes.transfer(1)["phase"], phase);
+    }
+    assert_eq!(disks.nodes.transfer(1)["problem"], "exit code 137");
+}
+
+#[test]
+fn a_long_verification_outlasts_a_node_that_stalls() {
+    let mut disks = Disks::with_dumps(json!({}));
+    disks.withheld = Some(("data", |step| matches!(step, Step::Verify { .. })));
+    disks.transfer(dump());
+    disks.break_off("a node does not answer");
+    disks.run(70);
+    disks.withheld = None;
+    disks.run(2);
+    assert!(disks.is_proved());
+}
+
+#[test]
+fn the_removal_of_a_project_waits_for_the_snapshot_of_its_volume() {
+    let mut app = service("db", 1, "").app;
+    app["container"] = mounting("/db", &["data:/data"])["container"].take();
+    let mut disks = Disks::running(&[mounting("/web", &[])]);
+    disks.nodes.script.release(&apply(&[ServiceDefinition { app, ..ServiceDefinition::default() }]));
+    disks.run(3);
+    disks.withheld = Some(("data", |step| matches!(step, Step::Snapshot { is_final: true, .. })));
+    disks.transfer(backup("data"));
+    let leftovers = Leftovers { all_volumes: true, ..Leftovers::default() };
+    disks.nodes.script.release(&ProjectChange::Delete(Removal { leftovers, ..Removal::default() }));
+    let removes_volumes =
+        |effect: &Effect| matches!(effect, Effect::Prune { request, .. } if request.leftovers.all_volumes);
+    disks.run(20);
+    assert!(!disks.nodes.script.effects.iter().any(removes_volumes));
+    disks.withheld = None;
+    disks.run(2);
+    assert_eq!(disks.nodes.transfer(1)["phase"], "done");
+    assert!(disks.nodes.script.effects.iter().any(removes_volumes));
 }
 
 #[test]
