@@ -2,7 +2,7 @@
 
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from .results import CannotRun, CheckFailed
@@ -24,9 +24,13 @@ def expect_in(subject: str, text: str, part: str) -> None:
         raise CheckFailed(f"{subject}: expected {part!r} in {text!r}")
 
 
-def expect_no_warning(output: str) -> None:
+def expect_warnings(output: str, beginnings: Sequence[str]) -> None:
+    """The output has a warning with each of these beginnings, and no other."""
+    expected = tuple(f"warning: {beginning}" for beginning in beginnings)
+    for warning in expected:
+        expect_in("the warnings", output, warning)
     for line in output.splitlines():
-        if line.startswith("warning:"):
+        if line.startswith("warning:") and not line.startswith(expected):
             raise CheckFailed(f"mesita has printed a {line}")
 
 

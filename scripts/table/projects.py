@@ -4,12 +4,12 @@ import json
 import shlex
 import shutil
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from .commands import Output, Process
-from .expect import eventually, expect_equal, expect_no_warning
+from .expect import eventually, expect_equal, expect_warnings
 from .lab import CLIENT, Lab, wait_for_line
 from .nodes import Nodes
 from .results import CheckFailed
@@ -79,9 +79,9 @@ class Project(ABC):
     def ingress_addresses(self) -> list[str]:
         return ["127.0.0.1"]
 
-    def start(self) -> None:
-        """Returns when the services are healthy. A warning is a failure."""
-        expect_no_warning(self._start())
+    def start(self, warnings: Sequence[str] = ()) -> None:
+        """Returns when the services are healthy. mesita must print these warnings, and no other."""
+        expect_warnings(self._start(), warnings)
 
     @abstractmethod
     def _start(self) -> str:

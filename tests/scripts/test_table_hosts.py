@@ -11,7 +11,7 @@ from table import commands, stand_ins
 from table.cli import ROOT, main
 from table.columns import Store
 from table.commands import Process
-from table.expect import eventually, expect_equal, expect_no_warning, require_programs
+from table.expect import eventually, expect_equal, expect_warnings, require_programs
 from table.lab import CLIENT, Lab, host_variables, require_hosts, wait_for_line
 from table.results import CannotRun, CheckFailed
 
@@ -97,7 +97,7 @@ def test_a_wait_does_not_retry_a_mistake_of_the_check():
 
 def test_a_warning_fails():
     with pytest.raises(CheckFailed, match="has no effect"):
-        expect_no_warning("deployed\nwarning: compose.yaml:3:5: `shedule` has no effect\n")
+        expect_warnings("deployed\nwarning: compose.yaml:3:5: `shedule` has no effect\n", [])
 
 
 def test_missing_programs_are_named():

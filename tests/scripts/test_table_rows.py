@@ -110,6 +110,10 @@ ROLLBACK = {
     "mesita releases": releases("succeeded", "failed", "succeeded"),
 }
 PLACEMENT = {"on two.*=db": "a", "=logs": "a", "on (one|two).*=web": "a", "on three.*=web": "a b"}
+NEVER_LOADED = """\
+warning: the dump of shop_postgres has never been loaded
+warning: the dump of shop_shop has never been loaded
+"""
 RESTORE = {
     # Before and after the backup, and before and after the restore.
     "LLEN": ["10", "20", "21", "15"],
@@ -198,10 +202,19 @@ def test_one_node_must_refuse_the_placement_for_its_rule(check, answer):
 
 
 def test_the_recipe_for_postgresql_also_dumps_the_default_database(check):
-    answers = RESTORE | {"SELECT count": RESTORE["LLEN"] * 2}
+    answers = RESTORE | {"SELECT count": RESTORE["LLEN"] * 2, "start": NEVER_LOADED}
     project = check("guides/backups#databases/1", Setting.ONE_NODE, answers)
     text = (project.folder / "compose.yaml").read_text()
     assert re.findall(r"dump: pg_dump .* (\w+)\n", text) == ["postgres", "shop"]
+
+
+@pytest.mark.parametrize(
+    ("printed", "message"),
+    [("deployed", "never been loaded"), (NEVER_LOADED + "warning: no key", "no key")],
+)
+def test_a_new_dump_must_get_its_warning_and_no_other(check, printed, message):
+    with pytest.raises(CheckFailed, match=message):
+        check("guides/backups#databases/1", Setting.ONE_NODE, {"start": printed})
 
 
 def test_a_recipe_is_declared_as_the_guide_has_it(check):

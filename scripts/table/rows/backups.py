@@ -117,10 +117,11 @@ def check_recipe(title: str, databases: Sequence[Database], cell: Cell) -> None:
     services = {database.name: database.service for database in databases}
     project.write_compose(text, {"services": services})
     create_key(cell, project)
-    project.start()
-    for database in databases:
-        command = f"mesita volume backup {project.name}_{database.name}"
-        back_up_and_restore(project, database, command)
+    volumes = [f"{project.name}_{database.name}" for database in databases]
+    dumped = volumes if "\ndump:" in cell.source.yaml else []
+    project.start([f"the dump of {volume} has never been loaded" for volume in dumped])
+    for database, volume in zip(databases, volumes, strict=True):
+        back_up_and_restore(project, database, f"mesita volume backup {volume}")
 
 
 def create_key(cell: Cell, project: Project) -> None:
