@@ -2,6 +2,7 @@
 //! What several commands need is in `mesita_project`, in `mesita_client`, or beside this module.
 
 pub(crate) mod alert;
+mod bucket_progress;
 pub(crate) mod checkpoint;
 pub(crate) mod cluster;
 pub(crate) mod completion;

@@ -28,10 +28,8 @@ secrets:
 volumes:
   data:
     x-mesita:
-      backup:
-        <<: *bucket
-        dump: pg_dump -U postgres --clean --if-exists postgres
-        load: psql -U postgres -q -v ON_ERROR_STOP=1 postgres
+      # The script adds `dump` and `load` from the guide.
+      backup: *bucket
   uploads:
     x-mesita:
       backup: {<<: *bucket, pause: true}

@@ -17,7 +17,6 @@ use super::cluster::snapshot::{RecoverArgs, RestoreArgs, SnapshotCommand};
 use super::cluster::token::TokenCommand;
 use crate::output::{Printer, Report, Table};
 
-pub(crate) mod bucket_progress;
 pub(crate) mod drain;
 mod migrate;
 pub(crate) mod snapshot;

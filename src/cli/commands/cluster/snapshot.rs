@@ -16,7 +16,7 @@ use mesita_node::membership::{
 use mesita_node::settings::{self, Settings};
 use serde_json::{Value, json};
 
-use super::bucket_progress::show_download;
+use crate::commands::bucket_progress::show_download;
 use crate::output::{Printer, Report, ago, now, private_file};
 
 /// Subcommands of `cluster snapshot`.

@@ -280,19 +280,9 @@ pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Pr
         refuses_other_volume,
     };
     if let Some(path) = &local {
-        // A store without a node means the one that gets the data, which the plan tells.
-        let upload = file.insert(backup_files::upload_place(&Default::default()));
-        if backup_files::is_encrypted(path)? {
-            upload.name.push_str(ENCRYPTED_SUFFIX);
-        } else {
-            let present = backup_files::check(path).await?;
-            // Only the cluster knows the volumes of a service.
-            if let Some(problem) =
-                other_volume_problem(&volume, &present).filter(|_| !yes && service.is_none())
-            {
-                return Err(ClientError::new(problem).hint(OTHER_VOLUME_REMEDY));
-            }
-        }
+        // Only the cluster knows the volumes of a service.
+        let expected = if yes || service.is_some() { None } else { Some(volume.as_str()) };
+        file = Some(checked_upload(path, expected).await?);
     }
     let planned = operations.begin_joint(&request(file, to), true).await?;
     let plan = &planned.first;
@@ -321,6 +311,21 @@ pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Pr
     }
     let to = if service.is_some() { None } else { Some(plan.to.agent_id.clone()) };
     transfers::run(&request(Some(file.clone()), to), start, &warnings, &operations, printer).await
+}
+
+/// The place for the upload of an archive on this machine. A plain one must be whole, and of the `expected` volume.
+async fn checked_upload(path: &Path, expected: Option<&str>) -> Result<BackupFile> {
+    // A store without a node means the one that gets the data, which the plan tells.
+    let mut upload = backup_files::upload_place(&Default::default());
+    if backup_files::is_encrypted(path)? {
+        upload.name.push_str(ENCRYPTED_SUFFIX);
+        return Ok(upload);
+    }
+    let present = backup_files::check(path).await?;
+    match expected.and_then(|volume| other_volume_problem(volume, &present)) {
+        Some(problem) => Err(ClientError::new(problem).hint(OTHER_VOLUME_REMEDY)),
+        None => Ok(upload),
+    }
 }
 
 pub(super) async fn verify(

@@ -9,7 +9,7 @@ use mesita_client::services::operations::{JointTransfers, OperationClient, POLL_
 use mesita_client::{ClientError, Reporter as _, Result};
 use serde_json::json;
 
-use crate::commands::cluster::bucket_progress::show_uploads;
+use crate::commands::bucket_progress::show_uploads;
 use crate::output::{Printer, Report, Table, activity_text, ago, now};
 
 /// After this time, a command says what it waits for.
