@@ -358,12 +358,15 @@ impl View {
     /// waits gives this one.
     pub fn recovery_advice(&self, name: &str) -> Option<String> {
         let record = self.records().volumes.get(name)?;
-        let machine = self.keeper(&record.current.as_ref()?.machine, record.role.as_ref());
+        let role = record.role.as_ref();
+        let machine = self.keeper(&record.current.as_ref()?.machine, role);
         let is_silent = !record.awaited.is_empty() && !self.is_reachable(&machine.agent_id);
         // A new machine with the address of the old one ends the wait, and reports the copy as missing.
         let is_gone = is_silent || record.has(CopyState::Missing);
-        let has_later_data = record.has(CopyState::Competing) || self.replica_advice(name).is_some();
-        if !is_gone || has_later_data || !self.is_lost(name) {
+        // Another copy or another replica may have later data than the backup, so the operator must see all choices.
+        let is_at_hand = |copy: &KnownCopy| self.is_reachable(&self.keeper(&copy.machine, role).agent_id);
+        let has_choice = record.copies.iter().any(is_at_hand) || self.replica_advice(name).is_some();
+        if !is_gone || has_choice || !self.is_lost(name) {
             return None;
         }
         let backup = self.find_backup(name, None).ok().filter(|backup| !backup.is_of_earlier_volume)?;
