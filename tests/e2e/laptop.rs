@@ -33,7 +33,7 @@ fn await_status(shop: &ComposeFolder, name: &str, status: &str, running: u64) {
 }
 
 /// Sends a signal to the process of the project's cluster, and waits for its end.
-fn end_cluster(shop: &ComposeFolder, signal: &str) {
+pub(crate) fn end_cluster(shop: &ComposeFolder, signal: &str) {
     let listed: Value = serde_json::from_str(&shop.says(&["projects", "--json"])).expect("JSON");
     let pid = listed["projects"][0]["pid"].as_u64().expect("it runs");
     signal_process(u32::try_from(pid).expect("a pid"), signal);

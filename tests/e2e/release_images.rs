@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
 use crate::engine::engine;
+use crate::laptop::end_cluster;
 use crate::support::wait_for;
 
 /// Removes an image whose name a test has built.
@@ -63,6 +64,17 @@ fn images_stay_as_long_as_their_releases_and_a_lost_one_stops_nothing() {
     assert_eq!(engine("DELETE", &format!("/images/{}", built.0), b"").0, 200);
     shop.says(&["rollback", "4"]);
     assert_eq!(running()["Args"][0], "1004");
+    shop.says(&["down"]);
+    assert_eq!(kept_names(&shop.name), [""; 0]);
+}
+
+#[test]
+fn down_frees_the_images_that_a_killed_cluster_has_kept() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    shop.save(&json!({ "services": { "web": shop.service("sleep 1000", json!({})) } }));
+    shop.says(&["up", "-d"]);
+    assert_eq!(kept_names(&shop.name).len(), 1);
+    end_cluster(&shop, "KILL");
     shop.says(&["down"]);
     assert_eq!(kept_names(&shop.name), [""; 0]);
 }

@@ -20,6 +20,7 @@ use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
 
 use super::containers::Shared;
 use super::engine_networks::digest;
+use super::reap::Reaper;
 use crate::engine::{
     EngineError, RegistryLogins, find_image, if_applicable, pull, tag_image, tag_same_content,
 };
@@ -76,6 +77,31 @@ fn short_id(id: &str) -> &str {
 /// The second name of the image that a release of a project records with this id.
 fn release_name(project: &str, id: &str) -> String {
     format!("{}{}", prefix_of(project), short_id(id))
+}
+
+/// The second names of all projects.
+async fn second_names(client: &Docker) -> Result<Vec<String>, EngineError> {
+    let filters = HashMap::from([("reference".to_owned(), vec![REPOSITORY.to_owned()])]);
+    let images = client.list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build())).await?;
+    // Podman puts a registry before each name.
+    let names = images.iter().flat_map(|image| &image.repo_tags).filter_map(|name| name.rsplit('/').next());
+    Ok(names.map(str::to_owned).collect())
+}
+
+impl Reaper {
+    /// Frees the images of a project's releases, after a cluster that was killed or has ended before it got to that. An image
+    /// that a container uses stays. Without an engine, there is nothing to free.
+    ///
+    /// # Errors
+    /// The engine refuses.
+    pub async fn free_release_images(&self, project: &str) -> Result<(), EngineError> {
+        let Some(client) = self.client_for("images").await else { return Ok(()) };
+        let prefix = prefix_of(project);
+        for name in second_names(client).await?.iter().filter(|name| name.starts_with(&prefix)) {
+            if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
+        }
+        Ok(())
+    }
 }
 
 /// The image of an earlier release, if the engine has it.
@@ -153,13 +179,8 @@ impl Shared {
         }
         let client = self.engine.client().await?;
         let mut new_tags = self.release_tags.lock().await;
-        let filters = HashMap::from([("reference".to_owned(), vec![REPOSITORY.to_owned()])]);
-        let images =
-            client.list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build())).await?;
-        // Podman puts a registry before each name.
-        let names =
-            images.iter().flat_map(|image| &image.repo_tags).filter_map(|name| name.rsplit('/').next());
-        let names: BTreeSet<&str> = names.collect();
+        let names = second_names(client).await?;
+        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         for id in ids {
             let name = release_name(project, id);
             if !names.contains(name.as_str()) && find_image(client, id).await?.is_some() {

@@ -309,6 +309,12 @@ async fn clean_up(
     }
     if let Some(name) = project.name.as_ref().filter(|_| outcome.other_owner.is_none()) {
         outcome.removed = reaper.remove_project_volumes(name, false).await.map_err(ClientError::new)?;
+        if !is_used
+            && !outcome.has_orphans
+            && let Err(problem) = reaper.free_release_images(name).await
+        {
+            reporter.warning(&format!("the images of earlier releases stay: {problem}"));
+        }
         if options.volumes {
             let mut spared = subject.defined_volumes().1;
             if let Some(in_cluster) = &outcome.in_cluster {
