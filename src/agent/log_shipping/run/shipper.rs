@@ -9,7 +9,7 @@ use mesita_api::metrics::{Kind, Metrics, Writer};
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
 use mesita_base::time::{Clock as _, Mono};
-use mesita_os::files::write_private;
+use mesita_os::files::{private_directory, write_owned};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -179,9 +179,10 @@ impl ShipperLoop {
     /// Waits for the agent's recovery, and reads the saved positions. Returns false if the agent stopped before.
     async fn begin(&mut self) -> bool {
         let Some(Change::Recovered(containers)) = self.changes.recv().await else { return false };
-        let (work_dir, path) = (self.settings.work_dir.clone(), self.settings.notes.join(POSITIONS_FILE));
+        let work_dir = self.settings.work_dir.clone();
+        let notes = self.settings.notes.clone();
         self.blocking(move |followed| {
-            let saved = match std::fs::read(path) {
+            let saved = match private_directory(&notes).and_then(|()| std::fs::read(notes.join(POSITIONS_FILE))) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     tracing::warn!(%error, "cannot read how far output was forwarded; it may be forwarded again");
                     None
@@ -245,7 +246,8 @@ impl ShipperLoop {
         let saving = self.blocking(move |followed| {
             let written = followed.positions().and_then(|positions| {
                 if positions != saved {
-                    write_private(&notes, POSITIONS_FILE, &positions)?;
+                    // This thread can outlast the node. It must not create a temporary data directory again that is gone by then.
+                    write_owned(&notes, POSITIONS_FILE, &positions)?;
                 }
                 Ok(positions)
             });
