@@ -116,21 +116,30 @@ pub(super) async fn await_verification(
     printer: Printer,
 ) -> Result<Option<String>> {
     let mut listed = operations.backups().await?;
-    if listed.verifying.contains(&number) {
+    let has_verification = listed.verifying.contains(&number);
+    if has_verification {
         printer.note(&format!("the backup {number} is stored; waiting for its verification"));
     }
     while listed.verifying.contains(&number) {
         tokio::time::sleep(POLL_INTERVAL).await;
         listed = operations.backups().await?;
     }
-    let Some(backup) = listed.backups.iter().find(|backup| backup.number == number) else { return Ok(None) };
-    if let Some(failure) = &backup.verification_failure {
+    let backup = listed.backups.iter().find(|backup| backup.number == number);
+    if let Some(failure) = backup.and_then(|backup| backup.verification_failure.as_ref()) {
         return Err(ClientError::new(format!(
             "the backup {number} is stored, but its verification has failed: {failure}"
         ))
         .hint("`mesita volume verify` tries it again"));
     }
-    Ok(backup.verified.map(|_| format!("verified the backup {number}")))
+    if backup.is_some_and(|backup| backup.verified.is_some()) {
+        return Ok(Some(format!("verified the backup {number}")));
+    }
+    if has_verification {
+        printer.warning(&format!(
+            "the backup {number} is not verified, because its verification was cancelled; `mesita volume verify` repeats it"
+        ));
+    }
+    Ok(None)
 }
 
 pub(super) async fn cancel(number: u64, operations: &OperationClient) -> Result<Report> {
