@@ -20,6 +20,9 @@ const MAX_QUEUE_TIME: Duration = Duration::from_millis(250);
 /// Bytes that may wait for a limited link in any case: the first window of a TCP connection.
 const MIN_QUEUE_BYTES: usize = 16 << 10;
 
+/// The newest held segments among which a retransmission is recognised. The limit bounds the work for each packet.
+const MAX_COMPARED_SEGMENTS: usize = 1024;
+
 /// The sum of the faults in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LaneEffects {
@@ -91,6 +94,12 @@ impl Lane {
     /// Whether a fault holds segments.
     pub(super) fn holds_segments(&self) -> bool {
         (self.effects.is_cut || self.effects.hangs) && !self.held.is_empty()
+    }
+
+    /// Whether a segment is the retransmission of one that waits for a heal.
+    pub(super) fn holds_copy_of(&self, packet: &Packet) -> bool {
+        let identity = |one: &Packet| (one.source, one.destination, one.tcp.map(|segment| segment.sequence));
+        self.held.iter().rev().take(MAX_COMPARED_SEGMENTS).any(|held| identity(held) == identity(packet))
     }
 
     /// A held segment stands for its retransmission, so it is lost once its sender no longer has the connection. A SYN stays:

@@ -6,6 +6,7 @@ use mesita_base::netlink::{DUMP, SOCKETS, attribute, errno, message, messages};
 
 use super::packet::{PROTOCOL_TCP, PROTOCOL_UDP, field, octets};
 use super::plan::Route;
+use super::rule::ANY_HOST;
 
 const RTM_SETLINK: u16 = 19;
 const RTM_NEWROUTE: u16 = 24;
@@ -18,6 +19,8 @@ const RT_TABLE_LOCAL: u32 = 255;
 const TABLE_ATTRIBUTE: u16 = 15;
 /// Added to the index of a device, this is its table for outside hosts. The rules of a killed relay lead to an empty one.
 const FIRST_TABLE: u32 = 50_520;
+const FRA_SRC: u16 = 2;
+const FRA_IP_PROTO: u16 = 22;
 const NLM_F_REPLACE: u16 = 0x100;
 const NLM_F_CREATE: u16 = 0x400;
 const AF_INET: u8 = 2;
@@ -60,8 +63,9 @@ fn set_link(device: u32, flags: u32, attribute: Vec<u8>) -> Vec<u8> {
 /// the device. ARP must not match these rules, or the container would stop answering its gateway.
 pub(crate) fn detour(device: u32, route: Route, is_added: bool) -> Vec<Vec<u8>> {
     const FRA_DST: u16 = 1;
-    const FRA_SRC: u16 = 2;
-    const FRA_IP_PROTO: u16 = 22;
+    if route.peer == ANY_HOST {
+        return detour_of_any_host(device, route.source, if is_added { RTM_NEWRULE } else { RTM_DELRULE });
+    }
     let (of_route, of_rule, flags) = match is_added {
         true => (RTM_NEWROUTE, RTM_NEWRULE, NLM_F_CREATE | NLM_F_REPLACE),
         false => (RTM_DELROUTE, RTM_DELRULE, 0),
@@ -77,6 +81,21 @@ pub(crate) fn detour(device: u32, route: Route, is_added: bool) -> Vec<Vec<u8>> 
         }
     }
     messages
+}
+
+/// Sends the TCP segments from `source` that would take the default route to the table of the device. The rules name the source,
+/// so the kernel still chooses that by the main table.
+fn detour_of_any_host(device: u32, source: IpAddr, kind: u16) -> Vec<Vec<u8>> {
+    const FRA_SUPPRESS_PREFIXLEN: u16 = 14;
+    let (family, prefix) = family_of(source);
+    let header = [family, 0, prefix];
+    let own_segments =
+        [attribute(FRA_SRC, &octets(source)), attribute(FRA_IP_PROTO, &[PROTOCOL_TCP])].concat();
+    let without_default_route = attribute(FRA_SUPPRESS_PREFIXLEN, &0_u32.to_ne_bytes());
+    vec![
+        rule(kind, header, 5, RT_TABLE_MAIN, [own_segments.clone(), without_default_route].concat()),
+        rule(kind, header, 6, FIRST_TABLE + device, own_segments),
+    ]
 }
 
 /// Prepares the detours of outside hosts in the family of `route`: their rules come before the delivery to local addresses,

@@ -7,7 +7,7 @@ use mesita_api::discovery::ProjectService;
 use mesita_api::faults::{LinkEnd, LinkFault, LinkPeer};
 use mesita_api::replicas::{Replica, split_name};
 
-use super::rule::{Rule, RuleEnd};
+use super::rule::{ANY_HOST, Rule, RuleEnd};
 
 /// A fault of a link whose ends are valid.
 #[derive(Clone, Debug)]
@@ -212,11 +212,19 @@ pub(crate) fn routes(
     let peers = own_ways.flat_map(|(_, far)| {
         far.names.keys().map(|peer| (*peer, far.is_outside || far.proxied.contains(peer)))
     });
-    let route = |(peer, is_outside)| {
-        let source = source_beside(peer).or_else(|| own.source_towards(peer).filter(|_| is_outside))?;
-        Some(Route { peer, source, is_outside })
-    };
-    peers.filter_map(route).collect()
+    let mut routes = BTreeSet::new();
+    for (peer, is_outside) in peers {
+        let sources: Vec<IpAddr> = if peer == ANY_HOST {
+            own.addresses().filter(IpAddr::is_ipv4).collect()
+        } else {
+            source_beside(peer)
+                .or_else(|| own.source_towards(peer).filter(|_| is_outside))
+                .into_iter()
+                .collect()
+        };
+        routes.extend(sources.into_iter().map(|source| Route { peer, source, is_outside }));
+    }
+    routes
 }
 
 /// Checks that the ends of a fault have a link. A service without containers passes.
@@ -415,5 +423,18 @@ mod tests {
         ] {
             assert!(refusal(to).unwrap().contains(text), "{to}");
         }
+    }
+
+    #[test]
+    fn a_count_of_any_host_takes_a_detour_from_each_own_ipv4_address() {
+        let containers = [container("a", "web", &[("front", "10.0.0.2 fd00::2"), ("back", "10.1.0.2")])];
+        let link = BrokenLink { host: vec![ANY_HOST], ..cut("@all", "@*") };
+        let owners = address_owners(&containers);
+        let found = routes(&containers[0], &[link.rule(&owners).unwrap()], &owners);
+        assert!(found.iter().all(|route| route.peer == ANY_HOST && route.is_outside));
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|route| route.source.to_string())),
+            ["10.0.0.2", "10.1.0.2"]
+        );
     }
 }

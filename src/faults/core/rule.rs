@@ -1,7 +1,7 @@
 //! A fault in terms of addresses: which packets it concerns, and which of those it hits.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use mesita_api::faults::LinkEffect;
 
@@ -11,6 +11,9 @@ use super::packet::{Packet, SYN, Segment};
 const FIRST_CLIENT_PORT: u16 = 32_768;
 /// A customary port of servers among those.
 const GRPC_PORT: u16 = 50_051;
+
+/// As the second end of a count, this stands for each host that a container reaches over TCP through its default route for IPv4.
+pub(crate) const ANY_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// A fault of a link, with the addresses that its ends have now.
 #[derive(Clone, Debug)]
@@ -50,6 +53,9 @@ impl RuleEnd {
 impl Rule {
     /// `None` if the rule does not apply to the packet.
     pub(super) fn direction(&self, packet: &Packet) -> Option<Direction> {
+        if self.leads_to_any_host(packet) {
+            return Some(Direction::Forward);
+        }
         let [from, to] = &self.ends;
         let leads =
             |one: &RuleEnd, two: &RuleEnd| one.includes(packet.source) && two.includes(packet.destination);
@@ -60,6 +66,15 @@ impl Rule {
             (false, true) if !self.one_way || self.effect == LinkEffect::Reset => Some(Direction::Backward),
             (false, _) => None,
         }
+    }
+
+    /// Whether the rule is one for [`ANY_HOST`], and the packet leaves the project.
+    pub(super) fn leads_to_any_host(&self, packet: &Packet) -> bool {
+        let [project, hosts] = &self.ends;
+        hosts.names.contains_key(&ANY_HOST)
+            && packet.tcp.is_some()
+            && project.includes(packet.source)
+            && !project.includes(packet.destination)
     }
 
     /// Whether the effect does something to a packet to which the rule applies. `is_lost` is the draw for a loss.
@@ -76,6 +91,10 @@ impl Rule {
     /// Tells the ends of a packet apart by their ports. If both could be those of a client, the names decide, so that the order is
     /// the same for each connection.
     pub(super) fn client_and_server(&self, packet: &Packet) -> [String; 2] {
+        if self.leads_to_any_host(packet) {
+            let client = self.name_of(packet.source).cloned().unwrap_or_default();
+            return [client, format!("@{}", packet.destination)];
+        }
         let mut ends = [packet.source, packet.destination].map(|socket| {
             let rank = (socket.port().min(FIRST_CLIENT_PORT), socket.port() != GRPC_PORT);
             (std::cmp::Reverse(rank), self.name_of(socket).cloned().unwrap_or_default())

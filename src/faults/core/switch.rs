@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use mesita_api::faults::LinkPackets;
+use mesita_api::faults::{LinkEffect, LinkPackets};
 use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
 
@@ -79,7 +79,13 @@ impl Switch {
         }
         let (key, effects) = classify(&self.rules, &packet);
         let is_lost = self.rng.below(100) < effects.loss_percent.into();
-        let is_hit = |rule: &&Rule| key.iter().any(|(id, _)| *id == rule.id) && rule.hits(&packet, is_lost);
+        // A count shows what programs send, and a retransmission is the kernel's work.
+        let is_repeated = || self.lanes.get(&key).is_some_and(|lane| lane.holds_copy_of(&packet));
+        let is_hit = |rule: &&Rule| {
+            key.iter().any(|(id, _)| *id == rule.id)
+                && rule.hits(&packet, is_lost)
+                && !(rule.effect == LinkEffect::Count && is_repeated())
+        };
         for rule in self.rules.iter().filter(is_hit) {
             *self.hits.entry(rule.id).or_default().entry(rule.client_and_server(&packet)).or_default() += 1;
         }
@@ -112,7 +118,8 @@ impl Switch {
 
     fn route(&mut self, now: Mono, (key, effects): (LaneKey, LaneEffects), packet: Packet) {
         let Packet { source, destination, .. } = packet;
-        let is_reachable = self.reachable.contains(&destination.ip());
+        let is_reachable = self.reachable.contains(&destination.ip())
+            || self.rules.iter().any(|rule| rule.leads_to_any_host(&packet));
         // Such as the multicast with which the kernel greets a new device.
         if !is_reachable && self.rules.iter().all(|rule| rule.name_of(destination).is_none()) {
             return;

@@ -9,7 +9,7 @@ use mesita_base::time::Mono;
 use super::lane::MAX_HELD_BYTES;
 use super::netlink::Connection;
 use super::packet::{FIN, Packet, RST, SYN};
-use super::rule::{Rule, RuleEnd};
+use super::rule::{ANY_HOST, Rule, RuleEnd};
 use super::switch::Switch;
 
 const SERVICES: [&str; 3] = ["web", "db", "cache"];
@@ -318,4 +318,31 @@ fn a_cut_also_stops_the_packets_that_a_delay_has_under_way() {
     script.udp(WEB, DB);
     script.configure(&[delay, between(Cut)]);
     assert_eq!(script.sequences(), [0; 0]);
+}
+
+#[test]
+fn a_count_leaves_out_the_retransmissions_into_a_hang() {
+    let mut script = Script::with(&[between(Hang), between(Count)]);
+    for sequence in [1, 1, 1, 11] {
+        script.tcp(WEB, DB, ACK, sequence, 10);
+    }
+    assert_eq!([script.hits(0), script.hits(1)], [4, 2]);
+}
+
+#[test]
+fn a_count_of_any_host_names_each_one_and_lets_its_segments_pass() {
+    const OUTSIDE: u8 = 9;
+    let project =
+        RuleEnd { names: [end(WEB).names, end(DB).names].into_iter().flatten().collect(), ..end(WEB) };
+    let hosts =
+        RuleEnd { names: [(ANY_HOST, "@*".to_owned())].into(), is_outside: true, ..RuleEnd::default() };
+    let mut script = Script::with(&[Rule { ends: [project, hosts], ..between(Count) }]);
+    script.tcp(WEB, OUTSIDE, ACK, 1, 10);
+    script.tcp(WEB, DB, ACK, 2, 10);
+    script.udp(WEB, OUTSIDE);
+    let links = Vec::from_iter(script.switch.hits(0).into_iter().map(|link| [link.client, link.server]));
+    assert_eq!(links, [["web", "@10.0.0.9:80"]]);
+    let mut arrived = script.sequences();
+    arrived.sort_unstable();
+    assert_eq!(arrived, [1, 2]);
 }

@@ -59,6 +59,12 @@ impl RelayLauncher {
     ) -> Result<Relay, RelayError> {
         // The packets of outside hosts are forwarded to the device, which the kernel refuses once it has found their socket.
         let mut sysctls = vec![("net.ipv4.ip_forward", "1"), ("net.ipv4.ip_early_demux", "0")];
+        // What is sent to any host takes the detour in one direction only, and returns with the container's own address.
+        sysctls.extend([
+            ("net.ipv4.conf.default.accept_local", "1"),
+            ("net.ipv4.conf.default.rp_filter", "0"),
+            ("net.ipv4.conf.all.rp_filter", "0"),
+        ]);
         if target.addresses().any(|address| address.is_ipv6()) {
             // Docker 20 disables IPv6 for all devices but those that it adds itself.
             sysctls

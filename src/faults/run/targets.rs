@@ -7,17 +7,22 @@ use bollard::Docker;
 use bollard::query_parameters::ListVolumesOptionsBuilder;
 use mesita_api::ApiError;
 use mesita_api::docker::parse_bytes;
-use mesita_api::faults::{LinkFault, LinkPeer};
+use mesita_api::faults::{LinkEffect, LinkFault, LinkPeer};
 use mesita_api::kept_container::compose_labels::{PROJECT, VOLUME};
 use mesita_docker::engine::explain;
 
+use crate::core::rule::ANY_HOST;
 use crate::link_checks::absent;
 
 /// The largest volume that is filled. Its content takes memory.
 const MAX_VOLUME_BYTES: u64 = 1 << 30;
 
-/// The addresses that this machine finds for the outside host of a link. Empty if the link has none.
+/// The addresses that this machine finds for the outside host of a link. Empty if the link has none. A count from `@all` to
+/// `@*` finds the outside hosts that a project calls.
 pub(super) async fn host_addresses(fault: &LinkFault) -> Result<Vec<IpAddr>, ApiError> {
+    if fault.from == "@all" && fault.to == "@*" && fault.effect == LinkEffect::Count {
+        return Ok(vec![ANY_HOST]);
+    }
     let ([LinkPeer::Host(name), _] | [_, LinkPeer::Host(name)]) = fault.ends()?.map(|end| end.peer) else {
         return Ok(Vec::new());
     };

@@ -13,7 +13,7 @@ use mesita_base::time::{Clock as _, Mono};
 use tokio::sync::Notify;
 
 use crate::core::netlink::Connection;
-use crate::core::rule::Rule;
+use crate::core::rule::{ANY_HOST, Rule};
 use crate::core::switch::Switch;
 use crate::relay::PacketSink;
 
@@ -90,7 +90,8 @@ impl Traffic {
         for packet in state.switch.take_arrived(now) {
             // The sender's own kernel passes a packet on to an outside host.
             let (source, destination) = (packet.source.ip(), packet.destination.ip());
-            let of_sender = || state.sinks.get(&source).filter(|_| state.outside.contains(&destination));
+            let is_outside = state.outside.contains(&destination) || state.outside.contains(&ANY_HOST);
+            let of_sender = || state.sinks.get(&source).filter(|_| is_outside);
             if let Some(sink) = state.sinks.get(&destination).or_else(of_sender) {
                 sink.deliver(&packet.bytes);
             }
