@@ -244,7 +244,7 @@ impl Shared {
         self.ensure_holder_image(client).await?;
         let started = async {
             let _networks = self.networks.delay_replacements(&plan).await;
-            let more_networks = start::create(client, name, plan).await?;
+            let more_networks = start::create(self, client, name, plan).await?;
             start::start_created(client, name, more_networks).await
         };
         match Box::pin(started).await {

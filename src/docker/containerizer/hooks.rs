@@ -110,7 +110,7 @@ impl TaskContext<'_> {
             let starting = async {
                 let plan = shared.plan_hook(spec, plan, container, hook);
                 let _networks = shared.networks.delay_replacements(&plan).await;
-                let networks = start::create(client, &name, plan).await?;
+                let networks = start::create(shared, client, &name, plan).await?;
                 start::start_created(client, &name, networks).await
             };
             let outcome = match Box::pin(starting).await {

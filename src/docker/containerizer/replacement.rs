@@ -164,7 +164,7 @@ impl KeptStart<'_> {
         let mut attempts = 0;
         let more_networks = loop {
             attempts += 1;
-            let problem = match start::create(client, &name, plan.clone()).await {
+            let problem = match start::create(shared, client, &name, plan.clone()).await {
                 Ok(networks) => break networks,
                 Err(problem) if problem.contains("already in use") && attempts < MAX_NAME_ATTEMPTS => problem,
                 Err(problem) => return Err(problem),

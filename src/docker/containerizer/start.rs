@@ -28,7 +28,9 @@ use super::services::ForwardedHosts;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
 use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
-use crate::engine::{ReadContainers as _, add_proxies, explain, mounts_subpaths, sets_mac_addresses};
+use crate::engine::{
+    OwnContainer, ReadContainers as _, add_proxies, explain, mounts_subpaths, sets_mac_addresses,
+};
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
 /// from the previous container. After the last pause, the engine chooses the address.
@@ -238,7 +240,7 @@ impl TaskContext<'_> {
         let name = &name_of(spec.container_id.as_str());
         let mut delays = ADDRESS_DELAYS.into_iter().filter(|_| !chosen.is_empty());
         loop {
-            let more_networks = create(client, name, plan.clone()).await.map_err(refused)?;
+            let more_networks = create(shared, client, name, plan.clone()).await.map_err(refused)?;
             Box::pin(user_access::grant(client, name, spec)).await;
             if std::mem::take(&mut is_first_attempt) {
                 Box::pin(self.run_pre_start(&plan, name, permit)).await?;
@@ -285,12 +287,19 @@ pub(super) type Endpoints = Vec<(String, EndpointSettings)>;
 
 /// Creates a container. Returns the networks to which it must still be connected.
 pub(super) async fn create(
+    shared: &Shared,
     client: &bollard::Docker,
     name: &str,
     plan: ContainerPlan,
 ) -> Result<Endpoints, String> {
     let ContainerPlan { mut body, mut host, endpoints, name_servers, platform, .. } = plan;
     host.dns = host.dns.or(name_servers);
+    // The paths of a test are those of its own process. Those of a lasting cluster are the machine's, as under Compose.
+    if shared.config.owner.is_temporary
+        && let Some(container) = Box::pin(OwnContainer::find(client)).await?
+    {
+        container.translate_mounts(&mut host);
+    }
     let has_mac_address = endpoints.iter().any(|endpoint| endpoint.mac_address.is_some());
     // Engines before API 1.44 accept only one network here. Later ones lose settings of those that are connected later.
     let takes_all = (has_mac_address || endpoints.len() > 1) && sets_mac_addresses(client).await?;
