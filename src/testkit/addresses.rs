@@ -3,6 +3,8 @@
 //! All containers of a service have one definition, so the engine chooses their host ports, anew at each start. It takes them
 //! from a [`PortRange`] that no other project has. A [`Forwarder`] listens on addresses that never change, and passes each
 //! connection to the port that the container has at that moment.
+//!
+//! The ports are published on the loopback address. A test in a container has its own, so it gets them at its gateway.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -58,15 +60,22 @@ impl PortRange {
     }
 }
 
+/// Where the engine publishes the ports of a project.
+#[derive(Clone, Debug)]
+pub(super) struct PublishedPorts {
+    pub(super) address: Ipv4Addr,
+    pub(super) range: RangeInclusive<u16>,
+}
+
 /// Lets the engine publish the ports of an app in a [`PortRange`]. With ports of the agent, a container that gets another one
 /// would be replaced, and an agent among many has only ten.
-pub(super) fn publish_in(ports: &RangeInclusive<u16>, app: &mut Value) {
+pub(super) fn publish_in(PublishedPorts { address, range }: &PublishedPorts, app: &mut Value) {
     let Some(mappings) = app.pointer_mut("/container/portMappings").and_then(Value::as_array_mut) else {
         return;
     };
     let flags = std::mem::take(mappings).into_iter().map(|mapping| {
             let (port, protocol) = (&mapping["containerPort"], mapping["protocol"].as_str().unwrap_or("tcp"));
-            json!({ "key": "publish", "value": format!("127.0.0.1:{}-{}:{port}/{protocol}", ports.start(), ports.end()) })
+            json!({ "key": "publish", "value": format!("{address}:{}-{}:{port}/{protocol}", range.start(), range.end()) })
         });
     if let Some(parameters) = app.pointer_mut("/container/docker/parameters").and_then(Value::as_array_mut) {
         parameters.extend(flags);
@@ -131,8 +140,11 @@ pub(super) async fn present_address(
         found => found.map_err(|error| io::Error::other(explain(&error)))?,
     };
     let bindings = found.network_settings.and_then(|settings| settings.ports?.remove(port)?);
-    let number = bindings.into_iter().flatten().find_map(|binding| binding.host_port?.parse().ok());
-    Ok(number.map(|number: u16| (Ipv4Addr::LOCALHOST, number).into()))
+    Ok(bindings.into_iter().flatten().find_map(|binding| {
+        let address = binding.host_ip.and_then(|text| text.parse::<Ipv4Addr>().ok());
+        let address = address.filter(|address| !address.is_unspecified()).unwrap_or(Ipv4Addr::LOCALHOST);
+        Some(SocketAddr::from((address, binding.host_port?.parse().ok()?)))
+    }))
 }
 
 async fn accept(listener: tokio::net::TcpListener, remote: RemoteProject, (upstream, port): (Upstream, u16)) {

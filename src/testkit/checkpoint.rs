@@ -1,7 +1,7 @@
 //! Saves the volumes of a running project in a directory, and returns the project to that state.
 //!
 //! The project need not be that of a test, and one process can restore what another one has saved. Its containers must be on
-//! the engine of this process. Folders of the host, external volumes and volumes with driver options are left as they are.
+//! the engine of this process. Folders of the host, external volumes and volumes with driver options are not saved (`unsaved`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,15 +11,18 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use mesita_api::docker::is_name;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection};
+use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
 use mesita_os::files::{private_directory, remove, write_private};
-use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer};
+use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
 use serde::{Deserialize, Serialize};
 
 use super::error::ProjectError;
 use super::faults::heal_project;
 use super::health::has_completed;
+use super::jobs::await_jobs;
 use super::remote::{RemoteProject, selection};
+use super::unsaved;
 use super::volume_archive::{self, DataVolume};
 
 /// The file with the [`Manifest`]. It is written last, so a checkpoint without it is incomplete.
@@ -38,6 +41,32 @@ struct Manifest {
     scales: BTreeMap<String, u32>,
     /// The services that had completed.
     completed: BTreeSet<String>,
+    /// The services that completed ones have waited for. They start first, because the others no longer wait for them through those.
+    #[serde(default)]
+    prerequisites: BTreeSet<String>,
+    /// The length of the archive. Checkpoints of 0.2.0 do not have it.
+    #[serde(default)]
+    archive_bytes: Option<u64>,
+}
+
+/// How a checkpoint is saved.
+pub struct SaveOptions<'a> {
+    /// The services whose end it waits for.
+    pub jobs: BTreeSet<String>,
+    /// The limit for saving the volumes, and again for the start of the services.
+    pub timeout: Duration,
+    /// Gets the warnings.
+    pub reporter: &'a dyn Reporter,
+}
+
+/// The services of a project whose volumes were restored.
+pub(super) struct RestoredServices {
+    /// Those that should run, with their numbers of containers.
+    pub(super) scales: BTreeMap<String, u32>,
+    /// Those among them that must be healthy before the others start.
+    pub(super) prerequisites: BTreeSet<String>,
+    /// Those among them that have kept their containers.
+    pub(super) kept: BTreeSet<String>,
 }
 
 /// The services that get new containers when the volumes are restored.
@@ -81,18 +110,19 @@ pub fn names(checkpoints: &Path) -> Vec<String> {
 }
 
 /// Heals the faults, stops the services, saves the volumes in `directory`, and waits until the services are healthy again.
-/// It replaces an earlier checkpoint there.
+/// It replaces an earlier checkpoint there. After a failure, or when `interrupt` completes, that one stays, and the services
+/// start again all the same.
 ///
 /// # Errors
-/// The directory cannot be written, or a service does not become healthy in time.
+/// The directory cannot be written, the user interrupts, or a service does not become healthy in time.
 pub async fn save(
     target: &Target,
     project: &str,
     directory: &Path,
-    timeout: Duration,
+    options: &SaveOptions<'_>,
+    interrupt: impl Future<Output = ()>,
 ) -> Result<(), ProjectError> {
-    let remote = connect(target, project).await?;
-    remote.within(timeout, "the checkpoint", save_in(&remote, directory)).await
+    save_in(&connect(target, project).await?, directory, options, interrupt).await
 }
 
 /// Heals the faults, replaces the volumes by those in `directory`, and waits until the services that ran at the checkpoint are
@@ -107,8 +137,10 @@ pub async fn restore(
     timeout: Duration,
 ) -> Result<(), ProjectError> {
     let remote = connect(target, project).await?;
-    let restoring =
-        async { start(&remote, restore_volumes(&remote, directory, RestoreScope::All).await?).await };
+    let restoring = async {
+        let services = restore_volumes(&remote, directory, RestoreScope::All).await?;
+        start(&remote, services.prerequisites, services.scales.into_keys().collect()).await
+    };
     remote.within(timeout, "the reset", restoring).await
 }
 
@@ -135,15 +167,58 @@ async fn connect(target: &Target, project: &str) -> Result<RemoteProject, Projec
     Ok(remote)
 }
 
-pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<(), ProjectError> {
-    let unwritable = ProjectError::of_file(directory);
+pub(super) async fn save_in(
+    remote: &RemoteProject,
+    directory: &Path,
+    options: &SaveOptions<'_>,
+    interrupt: impl Future<Output = ()>,
+) -> Result<(), ProjectError> {
+    let mut interrupt = std::pin::pin!(async {
+        interrupt.await;
+        ProjectError::Request("the checkpoint was interrupted, and has changed nothing".to_owned())
+    });
+    let preparing = remote.within(options.timeout, "the checkpoint", prepare(remote, options));
+    let (manifest, containers, image) = tokio::select! {
+        prepared = preparing => prepared?,
+        error = &mut interrupt => return Err(error),
+    };
+    let starting = start(remote, manifest.prerequisites.clone(), manifest.scales.keys().cloned().collect());
+    let saving = stop_and_save(remote, directory, manifest, &containers, &image);
+    let saved = tokio::select! {
+        saved = remote.within(options.timeout, "the checkpoint", saving) => saved,
+        error = &mut interrupt => {
+            options.reporter.note("starting the services again");
+            Err(error)
+        }
+    };
+    let started = remote.within(options.timeout, "the start after the checkpoint", starting).await;
+    let Err(error) = saved else { return started };
+    let unfinished = directory.join(UNFINISHED_FILE);
+    let removed = remove(&unfinished).map_err(ProjectError::of_file(&unfinished));
+    for outcome in [started, removed, volume_archive::remove_helpers(&remote.engine).await] {
+        if let Err(problem) = outcome {
+            options.reporter.error(&problem.into());
+        }
+    }
+    Err(error)
+}
+
+/// Waits for the jobs, and warns of the data that will be missing. Returns the manifest, the containers, and an image for the
+/// helper container.
+async fn prepare(
+    remote: &RemoteProject,
+    options: &SaveOptions<'_>,
+) -> Result<(Manifest, Vec<ServiceContainer>, String), ProjectError> {
+    heal_project(&remote.target, remote.name()).await?;
+    await_jobs(remote, &options.jobs, options.reporter).await?;
     let (status, containers, image) = survey(remote).await?;
-    private_directory(directory).map_err(&unwritable)?;
     let mut manifest = Manifest {
         project: remote.name().to_owned(),
         volumes: volume_archive::data_volumes(&remote.engine).await?,
         scales: BTreeMap::new(),
         completed: BTreeSet::new(),
+        prerequisites: BTreeSet::new(),
+        archive_bytes: None,
     };
     for (name, service) in status.services.into_iter().filter(|(_, one)| !one.is_one_off && !one.is_stopped) {
         if has_completed(&service) {
@@ -152,6 +227,24 @@ pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<
             manifest.scales.insert(name, service.scale);
         }
     }
+    manifest.prerequisites =
+        ServiceGraph::of_containers(&containers).with_dependencies(manifest.completed.clone());
+    manifest.prerequisites.retain(|name| manifest.scales.contains_key(name));
+    for warning in unsaved::warnings(&remote.engine, &containers, &manifest.volumes).await? {
+        options.reporter.warning(&warning);
+    }
+    Ok((manifest, containers, image))
+}
+
+async fn stop_and_save(
+    remote: &RemoteProject,
+    directory: &Path,
+    mut manifest: Manifest,
+    containers: &[ServiceContainer],
+    image: &str,
+) -> Result<(), ProjectError> {
+    let unwritable = ProjectError::of_file(directory);
+    private_directory(directory).map_err(&unwritable)?;
     // Only a service that can write to a volume has something to save, and so needs its grace period.
     let writes = |container: &&ServiceContainer| {
         let mut mounts = container.summary.mounts.iter().flatten().filter(|mount| mount.rw != Some(false));
@@ -159,25 +252,23 @@ pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<
     };
     let writers: BTreeSet<&String> = containers.iter().filter(writes).map(|one| &one.service).collect();
     let (writers, others) = manifest.scales.keys().cloned().partition(|name| writers.contains(name));
-    let saving = async {
-        kill(remote, others).await?;
-        remote.release(ProjectChange::Stop(selection(writers, Goal::Started))).await?;
-        let archive = directory.join(UNFINISHED_FILE);
-        volume_archive::save(&remote.engine, &manifest.volumes, &image, &archive).await?;
-        remove(&directory.join(MANIFEST_FILE)).map_err(&unwritable)?;
-        fs::rename(archive, directory.join(ARCHIVE_FILE)).map_err(&unwritable)?;
-        let text = serde_json::to_vec(&manifest).map_err(std::io::Error::other);
-        text.and_then(|text| write_private(directory, MANIFEST_FILE, &text)).map_err(&unwritable)
-    };
-    saving.await.and(start(remote, manifest.scales).await)
+    kill(remote, others).await?;
+    remote.release(ProjectChange::Stop(selection(writers, Goal::Started))).await?;
+    let archive = directory.join(UNFINISHED_FILE);
+    volume_archive::save(&remote.engine, &manifest.volumes, image, &archive).await?;
+    manifest.archive_bytes = Some(fs::metadata(&archive).map_err(&unwritable)?.len());
+    let text = serde_json::to_vec(&manifest).map_err(ProjectError::of_request)?;
+    remove(&directory.join(MANIFEST_FILE)).map_err(&unwritable)?;
+    fs::rename(archive, directory.join(ARCHIVE_FILE)).map_err(&unwritable)?;
+    write_private(directory, MANIFEST_FILE, &text).map_err(&unwritable)
 }
 
-/// Ends the services and restores the volumes. Returns the services that should start, with their numbers of containers.
+/// Ends the services and restores the volumes.
 pub(super) async fn restore_volumes(
     remote: &RemoteProject,
     directory: &Path,
     scope: RestoreScope,
-) -> Result<BTreeMap<String, u32>, ProjectError> {
+) -> Result<RestoredServices, ProjectError> {
     let (path, archive) = (directory.join(MANIFEST_FILE), directory.join(ARCHIVE_FILE));
     if !path.exists() {
         return Err(ProjectError::Invalid(format!("there is no checkpoint in {}", directory.display())));
@@ -186,6 +277,13 @@ pub(super) async fn restore_volumes(
     let manifest = read.map_err(ProjectError::of_file(&path))?;
     if manifest.project != remote.name() {
         return Err(ProjectError::Invalid(format!("the checkpoint is one of {}", manifest.project)));
+    }
+    let length = fs::metadata(&archive).map_err(ProjectError::of_file(&archive))?.len();
+    if let Some(saved) = manifest.archive_bytes.filter(|saved| *saved != length) {
+        return Err(ProjectError::Invalid(format!(
+            "nothing was changed, because {} has {length} bytes instead of {saved}; save the checkpoint again",
+            archive.display()
+        )));
     }
     let archive = tokio::fs::File::open(&archive).await.map_err(ProjectError::of_file(&archive))?;
     let (status, containers, image) = survey(remote).await?;
@@ -201,12 +299,9 @@ pub(super) async fn restore_volumes(
     let mut scales = manifest.scales;
     scales.extend(manifest.completed.into_iter().filter(|name| ending.contains(name)).map(|name| (name, 1)));
     kill(remote, ending).await?;
-    let (engine, mut containers) = (&remote.engine, remote.engine.list().await?);
-    containers.retain(|container| container.is_one_off || !kept.contains(&container.service));
-    let removal = ContainerChange::Remove { with_volumes: true };
-    try_join_all(containers.iter().map(|container| engine.change(&container.id, removal))).await?;
-    volume_archive::restore(engine, &manifest.volumes, &image, archive).await?;
-    Ok(scales)
+    remove_containers(remote, |container| container.is_one_off || !kept.contains(&container.service)).await?;
+    volume_archive::restore(&remote.engine, &manifest.volumes, &image, archive).await?;
+    Ok(RestoredServices { scales, prerequisites: manifest.prerequisites, kept })
 }
 
 /// The services that can go on running while the volumes are replaced.
@@ -240,6 +335,25 @@ pub(super) async fn kill(remote: &RemoteProject, services: BTreeSet<String>) -> 
     remote.conclude(client.verdict(release).await?).await
 }
 
-async fn start(remote: &RemoteProject, scales: BTreeMap<String, u32>) -> Result<(), ProjectError> {
-    remote.release(ProjectChange::Start(selection(scales.into_keys().collect(), Goal::Healthy))).await
+/// Removes containers, all at once.
+pub(super) async fn remove_containers(
+    remote: &RemoteProject,
+    is_meant: impl Fn(&ServiceContainer) -> bool,
+) -> Result<(), ProjectError> {
+    let containers = remote.engine.list().await?;
+    let removal = ContainerChange::Remove { with_volumes: true };
+    let meant = containers.iter().filter(|container| is_meant(container));
+    try_join_all(meant.map(|container| remote.engine.change(&container.id, removal))).await?;
+    Ok(())
+}
+
+async fn start(
+    remote: &RemoteProject,
+    prerequisites: BTreeSet<String>,
+    all: BTreeSet<String>,
+) -> Result<(), ProjectError> {
+    if !prerequisites.is_empty() {
+        remote.release(ProjectChange::Start(selection(prerequisites, Goal::Healthy))).await?;
+    }
+    remote.release(ProjectChange::Start(selection(all, Goal::Healthy))).await
 }

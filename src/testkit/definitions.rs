@@ -1,13 +1,15 @@
 //! What the project of a test runs: its isolated files, and the request that follows from them.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::ops::RangeInclusive;
 use std::path::Path;
+use std::time::Duration;
 
 use mesita_api::projects::{Apply, Goal};
 use mesita_api::task_labels::{HEALTH, HealthSettings};
 use mesita_client::Reporter;
 use mesita_client::services::replica_sets::ReplicaSets;
+use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::Loaded;
 use mesita_definitions::routes::ROUTES_OPTIONAL;
 use mesita_project::apply::DeploymentPlan;
@@ -15,16 +17,20 @@ use mesita_project::release::{self, ReleaseOptions};
 use mesita_project::sources::Definitions;
 use serde_json::{Value, json};
 
-use super::addresses::publish_in;
+use super::addresses::{PublishedPorts, publish_in};
 use super::error::ProjectError;
 use super::isolation::{Isolation, isolate};
 use super::options::ProjectOptions;
+use super::readiness::{self, QUICK_INTERVAL_MS, VolumeContent};
 
+/// The variable that tells a command the name of the isolated copy that it tests.
+pub const COPY_VARIABLE: &str = "MESITA_ISOLATED_PROJECT";
 /// Files that only keep an empty folder in Git.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
-/// The definitions of a test's project. Only a change of the number of replicas with identities gives it other ones.
-#[derive(Debug)]
+/// The definitions of a test's project. A reset gives it other ones, and so does a change of the number of replicas with
+/// identities.
+#[derive(Clone, Debug)]
 pub(super) struct TestDefinitions {
     /// The project after its isolation.
     pub(super) loaded: Loaded,
@@ -33,7 +39,9 @@ pub(super) struct TestDefinitions {
     pub(super) replicas: ReplicaSets,
     options: ProjectOptions,
     /// The ports of the host that its containers get.
-    ports: Option<RangeInclusive<u16>>,
+    ports: Option<PublishedPorts>,
+    /// The image of each service.
+    images: BTreeMap<String, ImageFacts>,
 }
 
 impl TestDefinitions {
@@ -41,17 +49,36 @@ impl TestDefinitions {
     pub(super) async fn new(
         loaded: Loaded,
         options: ProjectOptions,
-        ports: Option<RangeInclusive<u16>>,
+        ports: Option<PublishedPorts>,
         reporter: &dyn Reporter,
     ) -> Result<Self, ProjectError> {
         let mut apply = request(&loaded, reporter).await?;
         for service in &mut apply.services {
-            adapt_health_check(&mut service.app)?;
             // The copies of a project ask for the same hosts, and only the first gets them.
             service.app["labels"][ROUTES_OPTIONAL] = json!("true");
             ports.iter().for_each(|ports| publish_in(ports, &mut service.app));
         }
-        Ok(Self { replicas: ReplicaSets::of_files(&loaded.project), loaded, apply, options, ports })
+        let images = mesita_images::known(&loaded.project.name, &loaded.project.services).await;
+        let replicas = ReplicaSets::of_files(&loaded.project);
+        Self { loaded, apply, replicas, options, ports, images }.for_volumes(VolumeContent::Empty)
+    }
+
+    /// Paces the health checks for containers that start on volumes with this content.
+    pub(super) fn for_volumes(mut self, content: VolumeContent) -> Result<Self, ProjectError> {
+        // If the engine has not described an image, the service may have data in any folder.
+        let unknown = ImageFacts { volumes: vec!["/".to_owned()], ..ImageFacts::default() };
+        for service in &mut self.apply.services {
+            let name = release::service_name(service);
+            let image = self.images.get(name).unwrap_or(&unknown);
+            let interval = readiness::start_interval(&self.loaded.project, name, image, content);
+            adapt_health_check(&mut service.app, interval)?;
+        }
+        Ok(self)
+    }
+
+    /// The program and the arguments of a service's health check, if it has one.
+    pub(super) fn health_check(&self, service: &str) -> Option<Vec<String>> {
+        readiness::check_command(self.loaded.project.services.get(service)?, self.images.get(service)?)
     }
 
     /// Reads the files again, with another number of replicas for a service with templates.
@@ -86,6 +113,20 @@ pub(super) fn isolate_as(name: &str, loaded: &mut Loaded, options: &ProjectOptio
     isolate(&mut loaded.project, &Isolation { name, published: &options.published, is_empty: &is_empty })
 }
 
+/// Whether this process is a command that tests the isolated copy with this name. The copy has its services already, with other
+/// definitions than the files.
+#[must_use]
+pub fn is_copy(project: &str) -> bool {
+    std::env::var(COPY_VARIABLE).is_ok_and(|name| name == project)
+}
+
+/// Gives the files the networks and volumes of the copy whose name they have, so that a one-off task joins those.
+pub fn isolate_like_copy(loaded: &mut Loaded) {
+    let name = loaded.project.name.clone();
+    // The start of the copy has reported the warnings.
+    isolate(&mut loaded.project, &Isolation { name: &name, published: &[], is_empty: &is_empty });
+}
+
 fn is_empty(path: &Path) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => {
@@ -97,10 +138,15 @@ fn is_empty(path: &Path) -> bool {
 
 async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, ProjectError> {
     let options = ReleaseOptions { goal: Goal::Healthy, fits_machine: true, ..ReleaseOptions::default() };
+    // The grace period of a check must cover the failures at the quickest pace.
+    let mut loaded = loaded.clone();
+    for service in loaded.project.services.values_mut() {
+        service.healthcheck.get_or_insert_default().start_interval_ms.get_or_insert(QUICK_INTERVAL_MS);
+    }
     let preparing = async {
         let plan =
             DeploymentPlan::new(Definitions::of_compose(loaded.clone(), false), None, reporter).await?;
-        release::assemble(loaded, plan.apps, &options).await
+        release::assemble(&loaded, plan.apps, &options).await
     };
     Box::pin(preparing).await.map_err(|error| match error.into() {
         ProjectError::Request(problem) => ProjectError::Image(problem),
@@ -108,12 +154,14 @@ async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, Proj
     })
 }
 
-/// Lets the health check of an app give way to other work. Each check starts a process through the engine, and those of
+/// Paces the health check of an app, and lets it give way to other work.
+/// Each check starts a process through the engine, and those of
 /// eight small stacks can take two processors.
-fn adapt_health_check(app: &mut Value) -> Result<(), ProjectError> {
+fn adapt_health_check(app: &mut Value, start_interval: Duration) -> Result<(), ProjectError> {
     let label = app.get_mut("labels").and_then(|labels| labels.get_mut(HEALTH));
     let Some(Value::String(label)) = label else { return Ok(()) };
     let settings: HealthSettings = serde_json::from_str(label).map_err(ProjectError::of_request)?;
-    *label = json!(HealthSettings { adaptive: true, ..settings }).to_string();
+    let start_interval = Some(start_interval.as_secs_f64());
+    *label = json!(HealthSettings { adaptive: true, start_interval, ..settings }).to_string();
     Ok(())
 }

@@ -60,7 +60,7 @@ impl Deployment {
     }
 
     /// The request that gives services these numbers of containers, and leaves the present ones alone.
-    pub(super) fn scaled(&self, scales: &BTreeMap<String, u32>, goal: Goal) -> ProjectChange {
+    pub(super) fn scaled(&self, scales: &BTreeMap<String, u32>, goal: Goal) -> Apply {
         let apply = &self.definitions().apply;
         let services = apply.services.iter().filter_map(|service| {
             let mut scaled =
@@ -68,7 +68,7 @@ impl Deployment {
             scaled.app["instances"] = json!(scales.get(service_name(service))?);
             Some(scaled)
         });
-        ProjectChange::Apply(Apply { services: services.collect(), goal, ..apply.clone() })
+        Apply { services: services.collect(), goal, ..apply.clone() }
     }
 
     /// See `Project::wait_healthy`.

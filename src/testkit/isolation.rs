@@ -11,9 +11,6 @@ use mesita_compose::reader::model::{
 
 /// Networks that every engine has. A project cannot get a copy of them.
 const ENGINE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
-/// Time between the health checks of a container until the first one succeeds, in milliseconds. Each check starts a process
-/// through the engine, so shorter times slow down the start that they wait for.
-const START_INTERVAL_MS: u64 = 200;
 
 /// What [`isolate`] needs to know.
 pub(super) struct Isolation<'a> {
@@ -37,7 +34,6 @@ pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<S
     for (name, service) in &mut project.services {
         // Each cluster believes that it has the whole machine, so reservations would only keep services from starting.
         (service.resources.cpus_reservation, service.resources.memory_reservation_bytes) = (None, None);
-        service.healthcheck.get_or_insert_default().start_interval_ms.get_or_insert(START_INTERVAL_MS);
         if service.networking.mode == NetworkMode::Host {
             warnings.push(format!("{name} uses the network of the host, so parallel tests share its ports"));
         }
@@ -210,14 +206,12 @@ mod tests {
     use mesita_compose::apps;
     use serde_json::json;
 
-    use super::super::options::ProjectOptions;
+    use super::super::options::project_of;
     use super::*;
 
     /// The isolated project, its warnings, and its apps as text.
     fn isolated(text: &str) -> (Project, Vec<String>, String) {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
-        let mut project = ProjectOptions::new(folder.path()).load().expect("valid").project;
+        let mut project = project_of(text);
         let (published, is_empty) = ([("db".to_owned(), 5432)], |path: &Path| path.ends_with("empty"));
         let warnings =
             isolate(&mut project, &Isolation { name: "t1", published: &published, is_empty: &is_empty });

@@ -6,9 +6,10 @@
 //! 1. `options::ProjectOptions::load` reads the files, with the variables and overrides of the test.
 //! 2. `isolation::isolate` renames the project, and takes from it what parallel tests would share.
 //! 3. `record::Record::create` notes on disk that this process owns the project, and `record::remove_abandoned` removes the
-//!    projects of processes that were killed.
+//!    projects of processes that were killed. `ci_container` does the same for a process in a container.
 //! 4. `images::Builds::provide` builds the images, unless an earlier test has built them from the same files.
-//! 5. `remote::RemoteProject::release` has the cluster run the services, and waits for its verdict.
+//! 5. `remote::RemoteProject::release` has the cluster run the services, and waits for its verdict. `readiness` sets the
+//!    pace of the health checks, and `jobs::await_jobs` waits for the services that seed data.
 //! 6. `ownership::OwnedProject` removes everything when the project is dropped.
 //!
 //! A [`Project`] hands out [`Service`]s and [`Link`]s. `addresses` gives the ports of containers addresses that never change,
@@ -17,6 +18,7 @@
 
 mod addresses;
 pub mod checkpoint;
+mod ci_container;
 mod command;
 mod definitions;
 mod deployment;
@@ -27,22 +29,27 @@ mod files;
 mod health;
 mod images;
 mod isolation;
+mod jobs;
 mod logs;
 mod options;
 mod ownership;
 mod project;
+mod readiness;
 mod record;
 mod remote;
 mod report;
 mod service;
 mod sessions;
 mod start;
+mod unsaved;
 mod volume_archive;
 
 pub use addresses::address_variable;
 pub use command::{Command, Output};
+pub use definitions::{COPY_VARIABLE, is_copy, isolate_like_copy};
 pub use error::ProjectError;
 pub use faults::{Link, Outage, lose_agent};
+pub use jobs::declared_jobs;
 pub use logs::LogMark;
 pub use options::ProjectOptions;
 pub use project::{Checkpoint, Project};

@@ -194,6 +194,14 @@ impl Files for WithOverrides<'_> {
     }
 }
 
+/// The project of a compose file with this text.
+#[cfg(test)]
+pub(super) fn project_of(text: &str) -> mesita_compose::reader::Project {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
+    ProjectOptions::new(folder.path()).load().expect("valid").project
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! The project of a test.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -8,14 +8,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_api::faults::{Fault, LinkPeer};
-use mesita_api::projects::{Goal, ProjectStatus};
+use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Recreate};
+use mesita_project::containers::ProjectContainers;
+use mesita_project::release::service_name;
 
-use super::checkpoint::{self, RestoreScope};
+use super::checkpoint::{self, RestoreScope, SaveOptions};
 use super::definitions::TestDefinitions;
 use super::deployment::Deployment;
 use super::error::ProjectError;
 use super::faults::{self, Link, Outage};
+use super::jobs::declared_jobs;
 use super::ownership::OwnedProject;
+use super::readiness::VolumeContent;
 use super::service::Service;
 
 /// A compose project that runs for one test, with a name, ports, networks and volumes of its own.
@@ -143,6 +147,34 @@ impl Project {
         self.deployment.0.wait_healthy(timeout).await
     }
 
+    /// Gives services new containers, on the present volumes. Returns when they are healthy.
+    pub(super) async fn replace_containers(&self, services: &BTreeSet<String>) -> Result<(), ProjectError> {
+        let deployment = &self.deployment.0;
+        let remote = &deployment.remote;
+        let replacing = async {
+            let mut scales = BTreeMap::new();
+            for (name, service) in remote.status().await?.services {
+                if services.contains(&name) {
+                    scales.insert(name, service.scale);
+                }
+            }
+            checkpoint::kill(remote, services.clone()).await?;
+            checkpoint::remove_containers(remote, |container| services.contains(&container.service)).await?;
+            remote.release(ProjectChange::Apply(deployment.scaled(&scales, Goal::Healthy))).await
+        };
+        remote.within(deployment.timeout, "new containers", replacing).await
+    }
+
+    /// The program and the arguments of a service's health check, if it has one.
+    pub(super) fn health_check(&self, service: &str) -> Option<Vec<String>> {
+        self.deployment.0.definitions().health_check(service)
+    }
+
+    /// The project in the engine.
+    pub(super) fn containers(&self) -> &ProjectContainers {
+        &self.deployment.0.remote.engine
+    }
+
     /// The services with their tasks.
     ///
     /// # Errors
@@ -159,16 +191,22 @@ impl Project {
     /// Saves all volumes. For that, it heals the faults, stops the services that can write to a volume, so that they save what
     /// they have in memory, and kills the others. It returns when all are healthy again.
     ///
+    /// It first waits for the jobs that seed data, and warns of data that is not in a volume of the project.
+    ///
     /// A database without a health check counts as healthy while it still creates its files. Wait for it first.
     ///
     /// # Errors
     /// The disk is full, or a service does not become healthy again.
     pub async fn checkpoint(&self) -> Result<Checkpoint, ProjectError> {
-        let Deployment { remote, timeout, .. } = &*self.deployment.0;
+        let Deployment { remote, timeout, reporter, .. } = &*self.deployment.0;
         let directory =
             self.ownership.record.directory.join(format!("checkpoint-{:016x}", rand::random::<u64>()));
-        remote.within(*timeout, "the checkpoint", checkpoint::save_in(remote, &directory)).await?;
-        self.saved().insert(directory.clone(), self.deployment.0.definitions());
+        let definitions = self.deployment.0.definitions();
+        let jobs = declared_jobs(&definitions.loaded.project);
+        let options = SaveOptions { jobs, timeout: *timeout, reporter: &**reporter };
+        Box::pin(checkpoint::save_in(remote, &directory, &options, std::future::pending())).await?;
+        let restored = TestDefinitions::clone(&definitions).for_volumes(VolumeContent::Restored)?;
+        self.saved().insert(directory.clone(), Arc::new(restored));
         Ok(Checkpoint { directory })
     }
 
@@ -205,8 +243,23 @@ impl Project {
         };
         deployment.set_definitions(definitions);
         let resetting = async {
-            let scales = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
-            remote.release(deployment.scaled(&scales, goal)).await
+            let services = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
+            let start = async |scales: &BTreeMap<String, u32>, goal| {
+                let mut apply = deployment.scaled(scales, goal);
+                // New containers get the pace of health checks that suits restored volumes.
+                for service in
+                    apply.services.iter_mut().filter(|one| !services.kept.contains(service_name(one)))
+                {
+                    service.recreate = Recreate::IfChanged;
+                }
+                remote.release(ProjectChange::Apply(apply)).await
+            };
+            if !services.prerequisites.is_empty() {
+                let mut first = services.scales.clone();
+                first.retain(|name, _| services.prerequisites.contains(name));
+                start(&first, Goal::Healthy).await?;
+            }
+            start(&services.scales, goal).await
         };
         remote.within(deployment.timeout, "the reset", resetting).await
     }

@@ -26,7 +26,7 @@ use mesita_project::volumes::remove_from_engine;
 use serde::{Deserialize, Serialize};
 
 use super::error::ProjectError;
-use super::volume_archive;
+use super::{ci_container, volume_archive};
 
 /// The file with the [`ProjectRecord`], in the directory of a project.
 const RECORD_FILE: &str = "project.json";
@@ -88,21 +88,7 @@ impl ProjectRecord {
 
     /// Removes what the engine still has of the project, then its files. No cluster may run the project any more.
     pub(super) async fn remove(&self, engine: &ProjectContainers) -> Result<(), ProjectError> {
-        let (client, containers) = (&engine.client, engine.list().await?);
-        let removal = ContainerChange::Remove { with_volumes: true };
-        try_join_all(containers.iter().map(|container| engine.change(&container.id, removal))).await?;
-        volume_archive::remove_helpers(engine).await?;
-        let labelled = |label: &str| HashMap::from([("label", vec![format!("{label}={}", self.name)])]);
-        let networks = ListNetworksOptionsBuilder::new().filters(&labelled(compose_labels::PROJECT)).build();
-        let volumes = ListVolumesOptionsBuilder::new().filters(&labelled(PROJECT)).build();
-        let (networks, volumes) =
-            tokio::try_join!(client.list_networks(Some(networks)), client.list_volumes(Some(volumes)))
-                .map_err(engine_error)?;
-        remove_from_engine(&Vec::from_iter(volumes.volumes.into_iter().flatten().map(|one| one.name)))
-            .await?;
-        for id in networks.into_iter().filter_map(|network| network.id) {
-            remove_network(client, &id).await.map_err(mesita_client::ClientError::new)?;
-        }
+        remove_from(engine).await?;
         // The last holder removes the files.
         drop(self.hold_files());
         match fs::remove_dir_all(&self.directory) {
@@ -112,6 +98,28 @@ impl ProjectRecord {
             _ => Ok(()),
         }
     }
+}
+
+/// Removes what the engine has of a project. No cluster may run the project any more.
+async fn remove_from(engine: &ProjectContainers) -> Result<(), ProjectError> {
+    let client = &engine.client;
+    let containers = engine.list().await?;
+    let removal = ContainerChange::Remove { with_volumes: true };
+    try_join_all(containers.iter().map(|container| engine.change(&container.id, removal))).await?;
+    volume_archive::remove_helpers(engine).await?;
+    let labelled = |label: &str| HashMap::from([("label", vec![format!("{label}={}", engine.project)])]);
+    let networks = ListNetworksOptionsBuilder::new().filters(&labelled(compose_labels::PROJECT)).build();
+    let volumes = ListVolumesOptionsBuilder::new().filters(&labelled(PROJECT)).build();
+    let (networks, volumes) =
+        tokio::try_join!(client.list_networks(Some(networks)), client.list_volumes(Some(volumes)))
+            .map_err(engine_error)?;
+    remove_from_engine(&Vec::from_iter(volumes.volumes.into_iter().flatten().map(|one| one.name))).await?;
+    for id in networks.into_iter().filter_map(|network| network.id) {
+        remove_network(client, &id).await.map_err(mesita_client::ClientError::new)?;
+    }
+    // This goes last, so that the next test finds what a failure has left.
+    remove_from_engine(&[ci_container::marker_name(&engine.project)]).await?;
+    Ok(())
 }
 
 /// The directory with the records of this user.
@@ -158,9 +166,7 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
         let is_cluster_gone =
             !record.data_dir.exists() || !reap_directories(Some(&record.data_dir), true).is_empty();
         if is_cluster_gone {
-            let reaped =
-                Reaper::default().reap(&Leftovers::StoppedNode(record.data_dir.clone()), false).await;
-            problems.extend(reaped.map_or_else(|error| vec![error.to_string()], |reaped| reaped.problems));
+            problems.extend(remove_cluster(&record.data_dir).await);
         }
         let engine = ProjectContainers { project: record.name.clone(), ..engine.clone() };
         if let Err(error) = record.remove(&engine).await {
@@ -172,5 +178,31 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
             directories.filter_map(|(path, problem)| Some(format!("{} stays: {}", path.display(), problem?))),
         );
     }
+    problems.extend(remove_of_ended_containers(engine).await);
     problems
+}
+
+/// Removes the projects of tests that have ended together with their containers. Returns what stays.
+async fn remove_of_ended_containers(engine: &ProjectContainers) -> Vec<String> {
+    let projects = match ci_container::abandoned(&engine.client).await {
+        Ok(projects) => projects,
+        Err(error) => return vec![format!("the projects of killed CI jobs may stay: {error}")],
+    };
+    let mut problems = Vec::new();
+    for project in projects {
+        problems.extend(remove_cluster(&project.data_dir).await);
+        let engine = ProjectContainers { project: project.name, ..engine.clone() };
+        if let Err(error) = remove_from(&engine).await {
+            problems.push(format!("a part of {}, whose test was killed, stays: {error}", engine.project));
+        }
+    }
+    problems
+}
+
+/// Removes the containers of a cluster that has ended. Returns what stays.
+async fn remove_cluster(data_dir: &Path) -> Vec<String> {
+    match Reaper::default().reap(&Leftovers::StoppedNode(data_dir.to_owned()), false).await {
+        Ok(reaped) => reaped.problems,
+        Err(error) => vec![error.to_string()],
+    }
 }

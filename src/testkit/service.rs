@@ -107,7 +107,7 @@ impl Service {
             self.deployment.set_definitions(Arc::new(scaled));
             scales = self.services().into_iter().map(|name| (name, replicas.min(1))).collect();
         }
-        let change = self.deployment.scaled(&scales, Goal::Started);
+        let change = ProjectChange::Apply(self.deployment.scaled(&scales, Goal::Started));
         self.deployment.release(&format!("{self} to have {replicas} containers"), change).await
     }
 

@@ -1,6 +1,8 @@
 //! Starts the project of a test.
 
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,13 +10,15 @@ use mesita_api::projects::{Apply, ProjectChange};
 use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
 use mesita_compose::reader::Loaded;
-use mesita_docker::engine::is_podman;
+use mesita_docker::engine::{OwnContainer, is_podman};
 
-use super::addresses::{Forwarder, PortRange};
+use super::addresses::{Forwarder, PortRange, PublishedPorts};
+use super::ci_container;
 use super::definitions::{TestDefinitions, isolate_as};
 use super::deployment::Deployment;
 use super::error::ProjectError;
 use super::images::ImageBuilds;
+use super::jobs::{await_jobs, declared_jobs};
 use super::options::ProjectOptions;
 use super::ownership::OwnedProject;
 use super::project::Project;
@@ -55,31 +59,54 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
     warnings.iter().chain(&problems).for_each(|warning| reporter.warning(warning));
     // Podman cannot choose from a range. Without one, containers get ports of their agents.
     let ports = if is_podman().await.map_err(ProjectError::of_request)? { None } else { PortRange::claim() };
+    let own_container = OwnContainer::find(&remote.engine.client).await.map_err(ProjectError::of_request)?;
+    let gateway = own_container.as_ref().and_then(|container| container.gateway);
+    if gateway.is_some() && ports.is_none() {
+        return Err(ProjectError::Invalid(
+            "with this engine, a test in a container cannot reach the ports of its project; start that container with \
+             `--network host`"
+                .to_owned(),
+        ));
+    }
+    let jobs = declared_jobs(project);
     let images = builds.names.values().cloned().collect();
     let record = ProjectRecord::create(&project.name, &project.folder, &cluster.data_dir, images)?;
     let ownership = OwnedProject::new(remote.clone(), record, ports, Arc::clone(&cluster.reporter))?;
     let started = async {
+        if let Some(container) = &own_container {
+            ci_container::mark(&remote.engine, container, &cluster.data_dir).await?;
+        }
         builds.provide(&remote.engine.client, reporter).await?;
-        let ports = ownership.ports.as_ref().map(PortRange::ports);
+        let address = gateway.unwrap_or(Ipv4Addr::LOCALHOST);
+        let ports = ownership.ports.as_ref().map(|range| PublishedPorts { address, range: range.ports() });
         let definitions = TestDefinitions::new(loaded, options, ports, reporter).await?;
         let deploying = deploy(&ownership, &remote, &definitions.apply);
         remote.within(timeout, "the project to be healthy", deploying).await?;
-        Ok(definitions)
+        let deployment = Deployment {
+            remote: remote.clone(),
+            definitions: Mutex::new(Arc::new(definitions)),
+            reporter: Arc::clone(&cluster.reporter),
+            timeout,
+            forwarder: Forwarder::new(remote.clone(), ownership.runtime.clone()),
+            signalled: Mutex::default(),
+            is_removed: AtomicBool::new(false),
+        };
+        if !jobs.is_empty() {
+            remote.within(timeout, "the end of the jobs", await_jobs(&remote, &jobs, reporter)).await?;
+            // This fails if a job has.
+            deployment.wait_healthy(timeout).await?;
+        }
+        Ok(deployment)
     };
-    let definitions = match Box::pin(started).await {
-        Ok(definitions) => Mutex::new(Arc::new(definitions)),
+    match Box::pin(started).await {
+        Ok(deployment) => Ok(Project::new(deployment, ownership, warnings)),
         Err(error) => {
             if let Err(left) = ownership.end().await {
                 reporter.error(&left.into());
             }
-            return Err(error);
+            Err(error)
         }
-    };
-    let forwarder = Forwarder::new(remote.clone(), ownership.runtime.clone());
-    let (signalled, is_removed) = Default::default();
-    let reporter = Arc::clone(&cluster.reporter);
-    let deployment = Deployment { remote, definitions, reporter, timeout, forwarder, signalled, is_removed };
-    Ok(Project::new(deployment, ownership, warnings))
+    }
 }
 
 /// Reads and isolates the project. Blocks.

@@ -15,6 +15,10 @@ static SOCKET: LazyLock<String> = LazyLock::new(|| match std::env::var("DOCKER_H
 /// Maximum time without a byte of the engine's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
+pub(crate) fn socket() -> &'static Path {
+    Path::new(&*SOCKET)
+}
+
 /// Whether this user can reach the engine.
 pub(crate) fn has_engine() -> bool {
     UnixStream::connect(&*SOCKET).is_ok()
@@ -22,7 +26,7 @@ pub(crate) fn has_engine() -> bool {
 
 /// Sends one request to the engine. Returns the status and the body of its answer.
 pub(crate) fn request(method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-    request_at(Path::new(&*SOCKET), method, path, body)
+    request_at(socket(), method, path, body)
 }
 
 /// The same for the engine that listens at a socket.

@@ -1,6 +1,8 @@
 //! `mesita fault explore` on small projects. `scripts/explore.sh` runs it on the whole example.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
@@ -8,7 +10,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{containers_of, networks_of};
+use crate::engine::{containers_of, engine, networks_of};
 use crate::harness::busybox::busybox;
 use crate::support::{own_run_id, wait_for};
 
@@ -60,6 +62,12 @@ impl Shop {
         )
     }
 
+    /// Merges services into the project.
+    fn add(&self, services: &Value) {
+        let file = json!({ "services": services });
+        fs::write(self.folder.path().join("compose.override.yaml"), file.to_string()).expect("written");
+    }
+
     fn read(&self, path: &str) -> String {
         fs::read_to_string(self.folder.path().join(path)).unwrap_or_default()
     }
@@ -87,16 +95,16 @@ fn a_hang_is_found_within_the_budget_accepted_and_reproduced() {
     let id = "hang web db: no-answer GET web/cgi-bin/notes";
     fs::write(shop.folder.path().join("known.txt"), format!("# known\r\n{id}\r\n")).expect("written");
     let flags = ["--budget", "1s", "--patience", "4s", "--accepted", "known.txt"];
-    let summary = "1 finding in 1 trial; 1 finding accepted; 4 planned trials did not run";
+    let summary = "1 finding in 1 trial; 1 finding accepted; 5 planned trials did not run";
     shop.expect(
         shop.command(&flags, "get about; get notes"),
         0,
-        &["needs no link", "needs web → db", summary],
+        &["needs no link", "needs web → db", "did not run: reset web db, hang web db with many", summary],
     );
 
     assert!(shop.read("mesita-report/findings.txt").ends_with(&format!("\n{id}\n")));
-    assert!(shop.read("mesita-report/index.html").contains("<td>web<td>&lt;b&gt;asking"));
-    assert!(shop.read("mesita-report/junit.xml").contains(r#"tests="5" failures="0""#));
+    assert!(shop.read("mesita-report/index.html").contains("<span>web</span><div>&lt;b&gt;asking"));
+    assert!(shop.read("mesita-report/junit.xml").contains(r#"tests="6" failures="0""#));
     let json = shop.read("mesita-report/report.json");
     let words = serde_json::from_str::<Value>(&json).expect("JSON")["trials"][0]["reproduce"].take();
     assert!(
@@ -159,6 +167,7 @@ fn a_failure_that_does_not_repeat_and_a_fault_that_hits_nothing_are_named() {
 fn an_exploration_that_would_prove_nothing_is_refused() {
     let Some(shop) = Shop::with(&[("about", "true")]) else { return };
     fs::write(shop.folder.path().join("known.txt"), "\nweb crashed\n").expect("written");
+    let first_copy_only = r#"[ -e first ] || echo "$WEB" > first; [ "$WEB" != "$(cat first)" ] || get about"#;
     for (flags, script, code, text) in [
         (&["--accepted", "known.txt"][..], "true", 2, "known.txt:2: this is no finding"),
         (&["--accepted", "absent.txt"], "true", 125, "absent.txt: No such file"),
@@ -166,6 +175,7 @@ fn an_exploration_that_would_prove_nothing_is_refused() {
         (&["--patience", "0s"], "true", 2, "from 1s to 10m"),
         (&[], "echo no URL >&2; exit 3", 125, "must pass without a fault, but exited with 3"),
         (&[], "true", 125, "the command has not reached the copy"),
+        (&["--jobs", "2"], first_copy_only, 125, "the command does not test a second copy"),
     ] {
         shop.expect(shop.command(flags, script), code, &[text]);
     }
@@ -186,13 +196,20 @@ fn an_interrupt_leaves_nothing_and_the_next_start_removes_what_a_kill_has_left()
 }
 
 #[test]
-fn a_project_that_no_longer_starts_is_an_error_in_the_report() {
+fn a_project_that_no_longer_starts_is_an_error_and_what_was_seen_before_stays() {
     let Some(shop) = Shop::with(&[("about", "true")]) else { return };
     let script = r#"get about; echo >> runs; [ "$(wc -l < runs)" -lt 4 ] || touch www/broken"#;
-    let file = json!({ "services": { "web": { "restart": "no", "healthcheck": { "test": "test ! -e /www/broken" } } } });
-    fs::write(shop.folder.path().join("compose.override.yaml"), file.to_string()).expect("written");
-    shop.expect(shop.command(&[], script), 125, &["0 findings in 1 trial; 1 trial ended with an error."]);
-    assert!(shop.read("mesita-report/junit.xml").contains(r#"name="crash web"><error message="web"#));
+    let check = json!({ "test": "test ! -e /www/broken", "start_period": "90s", "start_interval": "200ms" });
+    shop.add(&json!({ "web": { "restart": "no", "healthcheck": check } }));
+    shop.expect(
+        shop.command(&[], script),
+        125,
+        &["(unconfirmed); web", "0 findings in 1 trial; 1 trial ended with an error."],
+    );
+    assert!(
+        shop.read("mesita-report/junit.xml")
+            .contains(r#"name="crash web"><error message="after the heal, web"#)
+    );
 }
 
 #[test]
@@ -205,4 +222,97 @@ fn a_crash_outlasts_the_restart_policy_and_a_slow_invariant_gets_its_time() {
     command.env("MESITA", env!("CARGO_BIN_EXE_mesita"));
     shop.expect(command, 0, &["crash web: no finding", r#""validity":"valid""#]);
     assert!(shop.read("states").contains("suspended"), "{}", shop.read("states"));
+}
+
+#[test]
+fn a_test_in_a_container_that_hangs_is_a_finding_and_no_part_of_the_project() {
+    let Some(shop) = Shop::with(&[("notes", "wget -qO- db")]) else { return };
+    // It has no profile, and its dependency has another definition in the copy than in the files.
+    let tests = shop.folder.service("wget -qO- web/cgi-bin/notes", json!({ "depends_on": ["web"] }));
+    shop.add(&json!({ "tests": tests }));
+    let flags = ["fault", "explore", "--budget", "1s", "--patience", "2s", "--"];
+    let command = [env!("CARGO_BIN_EXE_mesita"), "compose", "run", "--rm", "-T", "tests"];
+    let texts = [
+        "hang web db: the command hung for as long as the fault lasted",
+        "mesita cannot read the command's traffic at tests → web",
+        "1 finding in 1 trial; 4 planned trials did not run",
+    ];
+    shop.expect(shop.prepared(&[&flags[..], &command].concat()), 1, &texts);
+    let junit = shop.read("mesita-report/junit.xml");
+    assert!(
+        junit.contains(r#"name="not judged: mesita cannot read"#) && !junit.contains("crash tests"),
+        "{junit}"
+    );
+}
+
+#[test]
+fn a_worker_that_waits_for_an_outside_host_and_stays_healthy_is_found() {
+    let Some(shop) = Shop::with(&[("about", "true")]) else { return };
+    // The gateway of the engine's default network is an address of this machine, and outside of the project's network.
+    let bridge = engine("GET", "/networks/bridge", b"").1;
+    let Some(gateway) = bridge["IPAM"]["Config"][0]["Gateway"].as_str() else { return };
+    let server = TcpListener::bind((gateway, 0)).expect("a port");
+    let address = server.local_addr().expect("an address");
+    std::thread::spawn(move || {
+        for mut connection in server.incoming().flatten() {
+            BufReader::new(&connection).lines().map_while(Result::ok).find(String::is_empty);
+            // The container may have ended.
+            let _ = connection.write_all(b"HTTP/1.0 200 OK\r\n\r\n");
+        }
+    });
+    let check = json!({ "healthcheck": { "test": "true" } });
+    let worker = shop.folder.service(&format!("while sleep 0.1; do wget -qO- {address}; done"), check);
+    shop.add(&json!({ "worker": worker }));
+    let texts = [
+        &format!("worker calls the outside host @{address}"),
+        &format!("worker waited 6s for @{address}, and its health check still passed"),
+        "1 finding in 1 trial;",
+    ];
+    shop.expect(shop.command(&["--budget", "1s", "--patience", "4s"], "get about"), 1, &texts);
+}
+
+#[test]
+fn requests_that_use_up_a_server_are_found_with_load() {
+    // The server has one thread for the database, and each page waits for that.
+    let pages = [
+        ("about", "while [ -e /tmp/thread ]; do sleep 0.1; done"),
+        ("notes", "mkdir /tmp/thread || exit 0; wget -qO- db; busybox rmdir /tmp/thread"),
+    ];
+    let Some(shop) = Shop::with(&pages) else { return };
+    let flags = ["--patience", "8s", "--only", "hang web db with many GET web/cgi-bin/notes"];
+    let text = "GET web/cgi-bin/about gave no answer while many GET web/cgi-bin/notes hung";
+    shop.expect(shop.command(&flags, "get about; get notes"), 1, &[text, "1 finding in 1 trial."]);
+}
+
+#[test]
+fn copies_share_the_trials_and_keep_running_from_one_to_the_next() {
+    let Some(shop) = Shop::with(&[("notes", "wget -qO- db")]) else { return };
+    // The page has a time limit, so no trial has a finding, and none needs a reset.
+    let page = "#!/bin/sh\ntimeout 1 wget -qO /dev/null db\nprintf 'Status: 200 OK\\r\\n\\r\\n'";
+    fs::write(shop.folder.path().join("www/cgi-bin/notes"), page).expect("written");
+    let script = r#"get notes; "$MESITA" compose ps -aq web >> containers"#;
+    let mut command = shop.command(&["--patience", "60s", "--jobs", "2"], script);
+    command.env("MESITA", env!("CARGO_BIN_EXE_mesita"));
+    shop.expect(command, 0, &["starting copy 2 of 2", "0 findings in 5 trials"]);
+    let containers = shop.read("containers");
+    assert_eq!(BTreeSet::from_iter(containers.lines()).len(), 2, "{containers}");
+}
+
+#[test]
+fn a_route_that_waits_for_a_worker_needs_its_link() {
+    let page = "touch /data/ask; while [ -e /data/ask ]; do sleep 0.1; done; test -e /data/done # db";
+    let Some(shop) = Shop::with(&[("report", &format!("{page}\n"))]) else { return };
+    let work = "for n in 1 2 3 4 5; do wget -qO- db || break; [ $n != 5 ] || touch /data/done; done";
+    let script = format!(
+        "while sleep 0.1; do [ -e /data/ask ] || continue; busybox rm -f /data/done; {work}; busybox rm /data/ask; done"
+    );
+    let worker = shop.folder.service(&script, json!({ "volumes_from": ["web"] }));
+    shop.add(&json!({ "worker": worker }));
+    let texts = [
+        "GET web/cgi-bin/report takes",
+        "needs no link",
+        "reset worker db: no finding",
+        "0 findings in 1 trial.",
+    ];
+    shop.expect(shop.command(&["--patience", "60s", "--only", "reset worker db"], "get report"), 0, &texts);
 }

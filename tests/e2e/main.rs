@@ -122,6 +122,7 @@ mod stream_ends;
 mod support;
 mod task_ends;
 mod test_projects;
+mod test_readiness;
 mod v2;
 mod watch;
 mod with;

@@ -22,7 +22,8 @@ fn builder() -> Builder {
 
 /// A web server with everything fixed that two copies would fight over.
 fn server(shop: &ComposeFolder) -> Value {
-    let check = json!({ "test": "echo | busybox nc 127.0.0.1 80" });
+    let check =
+        json!({ "test": "echo | busybox nc 127.0.0.1 80", "start_period": "90s", "start_interval": "200ms" });
     let fixed = json!({
         "container_name": shop.name, "ports": ["127.0.0.1:18999:80"], "volumes": ["data:/data", "/cache"], "healthcheck": check,
         "x-mesita": { "ingress": { "host": "shop.example", "port": 80 } }
@@ -35,7 +36,7 @@ fn page(url: &str, path: &str) -> String {
 }
 
 /// The names of the containers, networks and volumes of the copies of a project.
-fn left(shop: &ComposeFolder) -> Vec<String> {
+pub(crate) fn left(shop: &ComposeFolder) -> Vec<String> {
     let lists = ["/containers/json?all=true", "/networks", "/volumes"].map(|path| engine("GET", path, b"").1);
     let things =
         [&lists[0], &lists[1], &lists[2]["Volumes"]].map(Value::as_array).into_iter().flatten().flatten();

@@ -1,15 +1,19 @@
 //! `mesita checkpoint`: saves the volumes of a running project, and returns to them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use mesita_client::cluster::target::Target;
+use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Result};
-use mesita_testkit::checkpoint;
+use mesita_testkit::checkpoint::{self, SaveOptions};
+use mesita_testkit::declared_jobs;
 use serde_json::json;
 
 use super::fault::meant_project;
+use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;
 use crate::output::Report;
 
@@ -57,12 +61,24 @@ pub(crate) async fn run(command: CheckpointCommand, global: &Global, target: &Ta
     let (verb, name) = match command {
         CheckpointCommand::Ls => return Ok(report(names.clone(), names)),
         CheckpointCommand::Save(Operation { name, timeout }) => {
-            Box::pin(checkpoint::save(target, &project, &checkpoint::named(&directory, &name)?, timeout))
-                .await?;
+            let path = checkpoint::named(&directory, &name)?;
+            let options = SaveOptions { jobs: jobs_of(&project), timeout, reporter: &global.printer() };
+            let mut interrupt = Interrupt::install()?;
+            Box::pin(checkpoint::save(target, &project, &path, &options, interrupt.wait())).await?;
             ("saved", name)
         }
         CheckpointCommand::Restore(Operation { name, timeout }) => {
-            Box::pin(checkpoint::restore(target, &project, &existing(&name)?, timeout)).await?;
+            let path = existing(&name)?;
+            let mut interrupt = Interrupt::install()?;
+            let going_on = async {
+                interrupt.wait().await;
+                global.printer().note("a half restored project has no use, so the restore goes on");
+                std::future::pending().await
+            };
+            tokio::select! {
+                restored = Box::pin(checkpoint::restore(target, &project, &path, timeout)) => restored?,
+                () = going_on => {}
+            }
             ("restored", name)
         }
         CheckpointCommand::Rm { name } => {
@@ -74,6 +90,14 @@ pub(crate) async fn run(command: CheckpointCommand, global: &Global, target: &Ta
         }
     };
     Ok(report(vec![format!("{verb} the checkpoint {name} of {project}")], vec![name]))
+}
+
+/// The jobs in the compose files of this folder. The cluster also has projects of other folders, whose files are not known here.
+fn jobs_of(project: &str) -> BTreeSet<String> {
+    match folder::request().and_then(|request| folder::load(&request)) {
+        Ok(loaded) if loaded.project.name == project => declared_jobs(&loaded.project),
+        _ => BTreeSet::new(),
+    }
 }
 
 fn report(lines: Vec<String>, names: Vec<String>) -> Report {

@@ -1,6 +1,6 @@
 //! `mesita fault explore`: starts a temporary cluster for `mesita_testkit::explore`, and prints the findings.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -28,6 +28,12 @@ pub(crate) struct Explore {
     /// The time after which a request counts as unanswered, and a failure after the heal as lasting.
     #[arg(long, value_name = "TIME", default_value = "12s", value_parser = parse_patience)]
     patience: Duration,
+    /// The limit for the start of the project, and for each return to its checkpoint.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration::parse)]
+    timeout: Duration,
+    /// The copies of the project that run trials at the same time, at most 16. The command must bear running beside itself.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
+    jobs: u8,
     /// Begin no further trial after this time, such as 5m. The likeliest trials come first.
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     budget: Option<Duration>,
@@ -54,35 +60,72 @@ fn parse_patience(text: &str) -> Result<Duration, &'static str> {
 
 /// Runs `mesita fault explore`.
 pub(crate) async fn explore(arguments: Explore, printer: Printer) -> Result<Exit, ClientError> {
-    let Explore { invariant, setup, patience, budget, accepted, report, only, command } = arguments;
+    let Explore { invariant, setup, patience, timeout, jobs, budget, accepted, report, only, command } =
+        arguments;
+    // A single trial needs a single copy.
+    let jobs = if only.is_some() { 1 } else { usize::from(jobs) };
     let [invariant, setup] =
         [invariant, setup].map(|line| Some(vec!["sh".to_owned(), "-c".to_owned(), line?]));
     let [accepted, report] = [accepted, Some(report)].map(|path| path.filter(|_| only.is_none()));
     let invocation = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let options =
-        ExploreOptions { command, invariant, setup, patience, budget, only, accepted, report, invocation };
+    let options = ExploreOptions {
+        command,
+        invariant,
+        setup,
+        patience,
+        timeout,
+        jobs,
+        budget,
+        only,
+        accepted,
+        report,
+        invocation,
+    };
     let found = Box::pin(in_new_cluster(&options, printer)).await.map_err(|error| match error.exit {
         Exit::Usage => error,
         exit => ClientError { exit: exit.beside_command(), ..error },
     })?;
-    let (mut table, mut ids, mut reproductions) =
-        (Table::new(&["WHERE", "FAULT", "FINDING"]), Vec::new(), Vec::new());
-    for (result, finding) in found.findings().filter(|(_, finding)| !finding.is_accepted) {
-        table.row(vec![result.trial.place(), result.trial.effect_name(), finding.text.clone()]);
+    let new_findings = found.findings().filter(|(_, finding)| !finding.is_accepted);
+    let ids = Vec::from_iter(new_findings.map(|(_, finding)| finding.id.clone()));
+    let exit = match (ids.is_empty(), found.is_conclusive()) {
+        (false, _) => Exit::Error,
+        (true, false) => Exit::RunFailed,
+        (true, true) => Exit::Ok,
+    };
+    let lines = lines(&found, options.report.as_deref());
+    printer.report(&Report { json: json!(found), items: Some("trials"), lines, ids }).map(|()| exit)
+}
+
+/// One row for each probable cause, what was not judged, and the summary.
+fn lines(found: &Exploration, report: Option<&Path>) -> Vec<String> {
+    let mut table = Table::new(&["WHERE", "FAULT", "FINDING"]);
+    let mut reproductions = Vec::new();
+    for cause in found.causes() {
+        let (result, finding) = cause.main();
+        if finding.is_accepted {
+            continue;
+        }
+        let mut text = finding.text.lines().next().unwrap_or_default().to_owned();
+        if let more @ 1.. = cause.others().count() {
+            text += &format!(" (and {more} more)");
+        }
+        table.row(vec![result.trial.place(), result.trial.effect_name().to_owned(), text]);
         reproductions.push(format!("  {}", result.shell_line()));
-        ids.push(finding.id.clone());
     }
     reproductions.dedup();
-    let without_findings = if found.is_conclusive() { Exit::Ok } else { Exit::RunFailed };
-    let (exit, mut lines) =
-        if ids.is_empty() { (without_findings, Vec::new()) } else { (Exit::Error, table.lines()) };
-    if let (Some(folder), Exit::Error) = (&options.report, exit) {
+    let mut lines = if reproductions.is_empty() { Vec::new() } else { table.lines() };
+    if let Some(folder) = report.filter(|_| !reproductions.is_empty()) {
         lines.push(format!("Reproduce them with `pytest {}`, or:", folder.join("findings.py").display()));
         lines.extend(reproductions);
     }
-    let page = options.report.map(|folder| format!(" Report: {}", folder.join("index.html").display()));
+    let blind_spots = found.blind_spots();
+    if !blind_spots.is_empty() {
+        lines.push("Not judged:".to_owned());
+        lines.extend(blind_spots.iter().map(|line| format!("  {line}")));
+    }
+    let page = report.map(|folder| format!(" Report: {}", folder.join("index.html").display()));
     lines.push(format!("{}.{}", found.summary(), page.unwrap_or_default()));
-    printer.report(&Report { json: json!(found), items: Some("trials"), lines, ids }).map(|()| exit)
+    lines
 }
 
 async fn in_new_cluster(options: &ExploreOptions, printer: Printer) -> Result<Exploration, ClientError> {

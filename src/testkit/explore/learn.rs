@@ -7,10 +7,14 @@ use futures_util::future::join_all;
 use mesita_client::Reporter;
 
 use super::ExploreOptions;
-use super::core::baseline::Run;
+use super::core::baseline::{Baseline, UsedLinks};
+use super::core::run::Run;
+use super::core::traffic::growth;
+use super::counter::LinkCounter;
 use super::ports::ObservedPort;
+use super::replay::replay;
 use super::run::{RunMode, run};
-use super::stack::{BACKGROUND_TIME, Stack, used_links};
+use super::stack::{BACKGROUND_TIME, Stack};
 use crate::{Checkpoint, ProjectError, address_variable};
 
 /// Runs without a fault from which the baseline is learned. With three, a majority decides what a route needs.
@@ -19,8 +23,8 @@ const LEARNING_RUNS: usize = 3;
 const FIRST_RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Stack {
-    /// Sets the project up, learns its baseline, and returns the checkpoint of all trials.
-    pub(super) async fn learn(
+    /// Sets the project up, and returns the checkpoint of all trials.
+    pub(super) async fn set_up(
         &mut self,
         options: &ExploreOptions,
         reporter: &dyn Reporter,
@@ -32,44 +36,162 @@ impl Stack {
             reporter
                 .warning(&format!("{} does not listen at its port {}", port.service, port.container_port));
         }
-        self.prepare_run().await?;
         if let Some(setup) = &options.setup {
-            self.must_pass("--setup", setup, RunMode::Plain).await?;
+            self.empty_trial_folder()?;
+            let run = run(self, setup, RunMode::Plain, FIRST_RUN_TIMEOUT).await?;
+            self.must_pass("--setup", &run).await?;
         }
         let checkpoint = self.project.checkpoint().await?;
-        let (mut runs, mut links) = (Vec::new(), BTreeSet::new());
-        for number in 1..=LEARNING_RUNS {
-            reporter.note(&format!("run {number} of {} without a fault", LEARNING_RUNS + 1));
-            if number > 1 {
-                self.reset(&checkpoint).await?;
+        self.wait_for_ports().await;
+        Ok(checkpoint)
+    }
+
+    /// Learns the baseline. Returns the last run, if the trials can go on from its data.
+    pub(super) async fn learn(
+        &mut self,
+        checkpoint: &Checkpoint,
+        options: &ExploreOptions,
+        reporter: &dyn Reporter,
+    ) -> Result<Option<Run>, ProjectError> {
+        let mut runs: Vec<Run> = Vec::new();
+        let mut used = UsedLinks::default();
+        self.baseline.is_repeatable = true;
+        while runs.len() < LEARNING_RUNS {
+            reporter.note(&format!("run {} of {} without a fault", runs.len() + 1, LEARNING_RUNS + 1));
+            let is_on_used_data = !runs.is_empty() && self.baseline.is_repeatable;
+            if !runs.is_empty() && !is_on_used_data {
+                self.reset(checkpoint).await?;
             }
-            let (counter, ()) = tokio::try_join!(self.count("@all", "@all"), self.prepare_run())?;
-            let run = self.must_pass("the command", &options.command, RunMode::Counting(&counter)).await?;
-            if number == 1 {
-                self.check_reached(&run, reporter)?;
+            let limit = if is_on_used_data { self.limit_for(runs[0].took) } else { FIRST_RUN_TIMEOUT };
+            let run = Box::pin(self.counted_run(&options.command, limit, &mut used)).await?;
+            if is_on_used_data && !run.has_passed() {
+                self.baseline.is_repeatable = false;
+                continue;
+            }
+            self.must_pass("the command", &run).await?;
+            if runs.is_empty() {
+                // A test in a container reaches the copy by the names of its services.
+                self.baseline.services = self.running_tasks().await?.into_values().collect();
+                if !used.all.iter().any(|link| self.baseline.is_of_test(link)) {
+                    self.check_reached(&run, reporter)?;
+                }
+                self.time_invariant(options).await?;
             }
             runs.push(run);
-            tokio::time::sleep(BACKGROUND_TIME).await;
-            links.extend(used_links(&counter).await?);
-        }
-        if let Some(invariant) = &options.invariant {
-            self.baseline.invariant_time =
-                self.must_pass("--invariant", invariant, RunMode::Plain).await?.took;
-        }
-        self.baseline.learn(&runs, &links);
-        reporter.note("last run without a fault, on the data of the one before");
-        self.baseline.is_repeatable =
-            run(self, &options.command, RunMode::Plain, self.command_limit()).await?.code == Some(0);
-        if !self.baseline.is_repeatable {
-            reporter.warning("the command fails on the data of its last run, so only requests and health checks show whether the project recovers");
-        }
-        if self.baseline.routes.is_empty() {
-            reporter.warning(
-                "the command sends no plain HTTP/1 to the ports of the project, so no request is judged",
-            );
         }
         self.baseline.services = self.running_tasks().await?.into_values().collect();
-        Ok(checkpoint)
+        self.baseline.learn(&runs, &used);
+        let mut last_run = None;
+        if self.baseline.is_repeatable {
+            reporter.note("last run without a fault, after mesita has repeated the requests that only read");
+            last_run = Box::pin(self.try_replays(&runs[LEARNING_RUNS - 1], checkpoint, options)).await?;
+        }
+        self.baseline.needs_checkpoint = last_run.is_none();
+        if !self.baseline.is_repeatable {
+            reporter.warning("the command fails on the data of its last run, so each trial begins with a reset, and only requests and health checks show whether the project recovers");
+        } else if last_run.is_none() {
+            reporter.warning(
+                "the invariant fails on the data of several runs, so each trial begins with a reset",
+            );
+        }
+        Ok(last_run)
+    }
+
+    /// Takes the baseline of another copy, whose ports are not served meanwhile. Returns a run, if the trials can go on from its data.
+    pub(super) async fn adopt(
+        &mut self,
+        baseline: &Baseline,
+        options: &ExploreOptions,
+    ) -> Result<Option<Run>, ProjectError> {
+        self.baseline = baseline.clone();
+        self.empty_trial_folder()?;
+        let run = run(self, &options.command, RunMode::Plain, self.command_limit()).await?;
+        let served = BTreeSet::from_iter(run.exchanges.iter().map(|one| &one.service));
+        if !run.has_passed() || baseline.routes.iter().any(|route| !served.contains(&route.service)) {
+            return Err(ProjectError::Request(format!(
+                "the command does not test a second copy of the project; with --jobs, it must take each address from its arguments \
+                 or from a variable such as MESITA_SERVICE_WEB_8000\n{}",
+                run.output
+            )));
+        }
+        Ok(Some(run).filter(|_| !baseline.needs_checkpoint))
+    }
+
+    /// Runs the command, and notes the links that carry data during that run and after it.
+    async fn counted_run(
+        &mut self,
+        command: &[String],
+        limit: Duration,
+        used: &mut UsedLinks,
+    ) -> Result<Run, ProjectError> {
+        self.empty_trial_folder()?;
+        let mut counter = LinkCounter::start(&self.project).await?;
+        if let Err(error) = counter.include_outside(&self.project).await {
+            self.outside_problem = Some(error.to_string());
+        }
+        let run = run(self, command, RunMode::Counting(&counter), limit).await?;
+        let at_end = counter.read().await?;
+        tokio::time::sleep(BACKGROUND_TIME).await;
+        counter.stop().await?;
+        let all = counter.read().await?;
+        used.background.extend(growth(&at_end, &all).into_keys());
+        used.all.extend(all.into_keys());
+        Ok(run)
+    }
+
+    async fn time_invariant(&mut self, options: &ExploreOptions) -> Result<(), ProjectError> {
+        let Some(invariant) = &options.invariant else { return Ok(()) };
+        let run = run(self, invariant, RunMode::Plain, FIRST_RUN_TIMEOUT).await?;
+        self.must_pass("--invariant", &run).await?;
+        self.baseline.invariant_time = run.took;
+        Ok(())
+    }
+
+    /// Finds the routes whose requests can be sent again. Returns a later run, if that and the invariant pass on used data.
+    async fn try_replays(
+        &mut self,
+        earlier: &Run,
+        checkpoint: &Checkpoint,
+        options: &ExploreOptions,
+    ) -> Result<Option<Run>, ProjectError> {
+        let mut has_replayed = false;
+        for index in 0..self.baseline.routes.len() {
+            let route = &self.baseline.routes[index];
+            let request =
+                self.baseline.recorded(route, earlier).filter(|_| route.is_safe && route.is_reliable);
+            let Some(request) = request else { continue };
+            has_replayed = true;
+            // A request that changes something in spite of its method rarely succeeds twice.
+            let twice = [replay(self, request).await, replay(self, request).await];
+            self.baseline.routes[index].is_replayable = twice.iter().all(|one| self.baseline.is_usual(one));
+        }
+        let last_run = self.run_with_invariant(options).await?;
+        if last_run.is_some() || !has_replayed {
+            return Ok(last_run);
+        }
+        // Perhaps the replays have done harm.
+        for route in &mut self.baseline.routes {
+            route.is_replayable = false;
+        }
+        self.reset(checkpoint).await?;
+        self.run_with_invariant(options).await?;
+        self.run_with_invariant(options).await
+    }
+
+    /// Returns the run of the command if both pass. Notes whether the command has.
+    async fn run_with_invariant(&mut self, options: &ExploreOptions) -> Result<Option<Run>, ProjectError> {
+        self.empty_trial_folder()?;
+        let last_run = run(self, &options.command, RunMode::Plain, self.command_limit()).await?;
+        self.baseline.is_repeatable = last_run.has_passed();
+        let is_sound = last_run.has_passed() && self.invariant_holds(options).await?;
+        Ok(Some(last_run).filter(|_| is_sound))
+    }
+
+    /// Whether the invariant passes at its first try, if there is one.
+    pub(super) async fn invariant_holds(&self, options: &ExploreOptions) -> Result<bool, ProjectError> {
+        let Some(invariant) = &options.invariant else { return Ok(true) };
+        let limit = self.limit_for(self.baseline.invariant_time);
+        Ok(run(self, invariant, RunMode::Plain, limit).await?.has_passed())
     }
 
     /// Refuses a command that tests something else, such as the user's own running project.
@@ -80,7 +202,7 @@ impl Stack {
             let problem = format!(
                 "the command has not reached the copy of {service}, whose port {taken} is not free; stop what listens there, or let the command use ${variable}"
             );
-            if run.exchanges.is_empty() {
+            if run.used_ports.is_empty() {
                 return Err(ProjectError::Request(problem));
             }
             reporter.warning(&problem);
@@ -88,21 +210,27 @@ impl Stack {
         Ok(())
     }
 
-    async fn must_pass(&self, name: &str, words: &[String], mode: RunMode<'_>) -> Result<Run, ProjectError> {
-        let run = run(self, words, mode, FIRST_RUN_TIMEOUT).await?;
+    async fn must_pass(&self, name: &str, run: &Run) -> Result<(), ProjectError> {
         let end = match run.code {
-            Some(0) => return Ok(run),
+            Some(0) => return Ok(()),
             Some(code) => format!("exited with {code}"),
             None => format!("took more than {} s", FIRST_RUN_TIMEOUT.as_secs()),
         };
-        let port = |port: &ObservedPort| {
-            format!("\n  {}={}", address_variable(&port.service, port.container_port), port.address)
-        };
-        let ports = String::from_iter(self.ports.iter().map(port));
-        let problem = format!(
-            "{name} must pass without a fault, but {end}:\n{}\nit had these addresses:{ports}",
-            run.output
-        );
+        let mut problem = format!("{name} must pass without a fault, but {end}:\n{}", run.output);
+        for port in &self.ports {
+            problem += &format!(
+                "\nit had {}={}",
+                address_variable(&port.service, port.container_port),
+                port.address
+            );
+        }
+        let running = self.running_tasks().await?;
+        for service in self.possible_jobs.iter().filter(|name| running.values().any(|other| other == *name)) {
+            problem += &format!(
+                "\n{service} still runs; if it prepares data and ends, give it `restart: \"no\"`, or let a service wait for it \
+                 with `condition: service_completed_successfully`"
+            );
+        }
         Err(ProjectError::Failed { problem, report: self.project.report().await })
     }
 }

@@ -2,44 +2,56 @@
 //!
 //! [`explore`] takes this way:
 //!
-//! 1. `learn` runs the command without a fault, and counts the packets between the services during each request
+//! 1. `learn` runs the command without a fault, and has a `counter` count the packets between the services during each request
 //!    that passes through the `ports`. From that, `core::baseline` knows the links, the routes, and what each route needs.
-//! 2. `core::plan::Plan` lists the trials.
-//! 3. `trial::TrialRunner::run` returns to the checkpoint, and has `run::run` run the command under the fault.
+//! 2. `core::plan::Plan` lists the trials, and `schedule` hands them to the copies of the project.
+//! 3. `trial` makes each `attempt`, which has `run::run` run the command under the `fault`, or `load` send many requests at once.
 //!    `core::judge::judge` names the findings, which must repeat, and must not show in a control run.
 //! 4. The `core::report_files` are written after each trial, so an interrupted exploration has its report.
 
+mod attempt;
 mod core;
+mod counter;
+mod fault;
 mod learn;
+mod load;
 mod ports;
 mod process;
+mod replay;
 mod run;
+mod schedule;
 mod stack;
 mod trial;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, rough_duration};
+use mesita_base::time::Clock as _;
 use mesita_client::Reporter;
-use mesita_client::escape::plain;
+use mesita_compose::reader::Project as ComposeProject;
+use mesita_compose::reader::model::NetworkMode;
+use mesita_project::containers::ResourceKind;
 
+use self::attempt::TrialRunner;
 use self::core::baseline::Baseline;
+pub use self::core::causes::Cause;
+use self::core::command_line::test_service;
 pub use self::core::judge::Finding;
 use self::core::plan::Plan;
-pub use self::core::plan::Trial;
-use self::core::results::Validity;
+use self::core::results::first_line;
 pub use self::core::results::{Exploration, TrialResult};
+use self::core::run::is_outside;
+pub use self::core::trial::Trial;
 use self::ports::ObservedPort;
+use self::schedule::Schedule;
 use self::stack::Stack;
-use self::trial::TrialRunner;
+use crate::jobs::could_be_job;
 use crate::{ProjectError, ProjectOptions, TestCluster};
-
-/// Trials that end with an error, after which the exploration gives up. Each may have waited for minutes.
-const MAX_ERRORS: usize = 3;
 
 /// What the user chooses about an exploration. Each command is a program with its arguments.
 #[derive(Debug)]
@@ -52,6 +64,10 @@ pub struct ExploreOptions {
     pub setup: Option<Vec<String>>,
     /// The time after which a request counts as unanswered.
     pub patience: Duration,
+    /// The limit for the start of the project, and for each reset.
+    pub timeout: Duration,
+    /// The copies of the project that run trials at the same time. At least 1.
+    pub jobs: usize,
     /// The time after which no further trial begins.
     pub budget: Option<Duration>,
     /// The name of the only trial to run.
@@ -69,84 +85,147 @@ pub struct ExploreOptions {
 /// # Errors
 /// The project does not start, a command fails without a fault, or a file cannot be read or written.
 pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<Exploration, ProjectError> {
-    let (clock, reporter) = (SystemClock::new(), &*cluster.reporter);
+    let clock = SystemClock::new();
+    let reporter = &*cluster.reporter;
     let accepted = options.accepted.as_deref().map(read_accepted).transpose()?.unwrap_or_default();
-    let files = ProjectOptions::of_command_line()?;
+    let files = without_test_service(ProjectOptions::of_command_line()?, &options.command)?;
     let original = files.load()?.project;
     if let Some(folder) = &options.report {
         fs::create_dir_all(folder).map_err(ProjectError::of_file(folder))?;
     }
     reporter.note(&format!("starting a copy of {}", original.name));
-    let project = Box::pin(crate::up(cluster, files)).await?;
-    let ports = ObservedPort::open_all(&project, &original).await.map_err(ProjectError::of_request)?;
-    let mut stack = Stack::new(cluster, project, ports, options.patience);
-    let checkpoint = Box::pin(stack.learn(options, reporter)).await?;
-    let replicas =
-        original.services.into_iter().filter_map(|(name, one)| Some((name, one.replica?.has_primary)));
-    stack.baseline.replicas = replicas.collect();
-    let mut plan = plan(&stack.baseline, options, reporter)?;
-    let (services, links) = (stack.baseline.services.iter().cloned().collect(), stack.baseline.links.clone());
-    let mut found =
-        Exploration { schema: 1, project: original.name, services, links, ..Exploration::default() };
-    let (runner, began) = (TrialRunner { stack: &stack, checkpoint, options }, clock.now().mono);
-    let budget_left =
-        || options.budget.unwrap_or(Duration::MAX).saturating_sub(clock.now().mono.since_start());
-    // An exploration without a trial would pass for no reason.
-    while !plan.queue.is_empty() && (found.trials.is_empty() || !budget_left().is_zero()) {
-        let (rank, trial) = plan.queue.remove(0);
-        let (mut result, run) = Box::pin(runner.run(&trial, &found)).await;
-        result
-            .findings
-            .iter_mut()
-            .for_each(|finding| finding.is_accepted = accepted.contains(&plain(&finding.id)));
-        if let (None, Some(run)) = (&options.only, run) {
-            plan.follow_up(&stack.baseline, (rank, trial), &run, options.invariant.is_some());
-        }
-        let (done, left) = (found.trials.len() + 1, plan.queue.len());
-        let mean = clock.now().mono.since(began).div_f64(done as f64);
-        let time = rough_duration(core::plan::time_left(mean, left, budget_left()));
-        reporter.note(&format!(
-            "[{done}/{}, about {time} left] {}: {}",
-            done + left,
-            result.trial.name(),
-            result.summary().lines().next().unwrap_or_default()
-        ));
-        found.trials.push(result);
-        found.not_tried = plan.queue.iter().map(|(_, trial)| trial.name()).collect();
-        options.report.iter().try_for_each(|folder| write_report(folder, &found))?;
-        if found.count(Validity::Error) >= MAX_ERRORS {
-            break;
-        }
-    }
-    Box::pin(stack.project.down()).await?;
-    Ok(found)
+    let files = files.timeout(options.timeout);
+    let mut runners = Box::pin(start_copies(cluster, &files, &original, options)).await?;
+    let stack = &runners[0].stack;
+    describe(&stack.baseline, reporter);
+    let plan = plan(&stack.baseline, options)?;
+    let found = Exploration {
+        schema: 1,
+        project: original.name.clone(),
+        services: stack.baseline.services.iter().cloned().collect(),
+        links: stack.baseline.links.clone(),
+        unjudged: unjudged(stack, &plan, &original),
+        ..Exploration::default()
+    };
+    let schedule = Schedule {
+        options,
+        reporter,
+        accepted,
+        began: clock.now().mono,
+        clock,
+        plan: RefCell::new(plan),
+        running: RefCell::default(),
+        found: RefCell::new(found),
+    };
+    try_join_all(runners.iter_mut().map(|runner| Box::pin(schedule.work(runner)))).await?;
+    try_join_all(runners.into_iter().map(|runner| Box::pin(remove(runner.stack)))).await?;
+    Ok(schedule.found.into_inner())
 }
 
-fn plan(
-    baseline: &Baseline,
-    options: &ExploreOptions,
-    reporter: &dyn Reporter,
-) -> Result<Plan, ProjectError> {
-    for route in &baseline.routes {
-        let links =
-            route.links.iter().map(|link| link.join(" → ")).reduce(|all, link| format!("{all}, {link}"));
-        let (usual, links) = (route.usual.as_millis(), links.as_deref().unwrap_or("no link"));
-        reporter.note(&format!("{} takes {usual}ms, and needs {links}", route.name));
+/// Starts the copies one by one, so that each has its time. The first one gets the ports of the files, and learns the baseline.
+async fn start_copies<'a>(
+    cluster: &TestCluster,
+    files: &ProjectOptions,
+    original: &ComposeProject,
+    options: &'a ExploreOptions,
+) -> Result<Vec<TrialRunner<'a>>, ProjectError> {
+    let reporter = &*cluster.reporter;
+    let mut runners: Vec<TrialRunner<'a>> = Vec::new();
+    for number in 1..=options.jobs.max(1) {
+        if number > 1 {
+            reporter.note(&format!("starting copy {number} of {}", options.jobs));
+        }
+        let project = Box::pin(crate::up(cluster, files.clone())).await?;
+        let ports = ObservedPort::open_all(&project, original).await.map_err(ProjectError::of_request)?;
+        let mut stack = Stack::new(cluster, project, ports, original, options.patience);
+        let checkpoint = Box::pin(stack.set_up(options, reporter)).await?;
+        let last_run = match runners.first() {
+            None => Box::pin(stack.learn(&checkpoint, options, reporter)).await?,
+            Some(first) => Box::pin(stack.adopt(&first.stack.baseline, options)).await?,
+        };
+        runners.push(TrialRunner::new(stack, checkpoint, last_run, options));
     }
-    let mut plan = Plan::new(baseline);
-    if plan.queue.is_empty() {
+    Ok(runners)
+}
+
+/// Leaves out a service that only exists to be run by the command. As a part of the project, it would run the tests at the start.
+fn without_test_service(files: ProjectOptions, command: &[String]) -> Result<ProjectOptions, ProjectError> {
+    let services = files.load()?.project.services;
+    let Some(test) = test_service(command, |word| services.contains_key(word)) else { return Ok(files) };
+    if !could_be_job(&services[test]) {
+        return Ok(files);
+    }
+    // It stays if another service depends on it.
+    Ok(files.services(services.keys().filter(|name| *name != test)))
+}
+
+fn describe(baseline: &Baseline, reporter: &dyn Reporter) {
+    for route in &baseline.routes {
+        let links = Vec::from_iter(route.links.iter().map(|link| link.join(" → ")));
+        let links = if links.is_empty() { "no link".to_owned() } else { links.join(", ") };
+        reporter.note(&format!("{} takes {}ms, and needs {links}", route.name, route.usual.as_millis()));
+    }
+    for [client, server] in baseline.links.iter().filter(|[_, server]| is_outside(server)) {
+        reporter.note(&format!("{client} calls the outside host {server}"));
+    }
+}
+
+fn plan(baseline: &Baseline, options: &ExploreOptions) -> Result<Plan, ProjectError> {
+    let plan = Plan::new(baseline);
+    if plan.trials().len() == 0 {
         return Err(ProjectError::Invalid(
             "no service of the project keeps running, so there is nothing to break".to_owned(),
         ));
     }
-    if let Some(name) = &options.only {
-        let known = Vec::from_iter(plan.queue.iter().map(|(_, trial)| trial.name())).join(", ");
-        let unknown = ProjectError::Invalid(format!(
-            "there is no trial {name:?}; write one of these, with an optional `at ROUTE`: {known}"
-        ));
-        plan.queue = vec![(0, plan.find(baseline, name).ok_or(unknown)?)];
+    let Some(name) = &options.only else { return Ok(plan) };
+    let Some(trial) = plan.find(baseline, name) else {
+        let known = Vec::from_iter(plan.trials().map(Trial::name)).join(", ");
+        return Err(ProjectError::Invalid(format!(
+            "there is no trial {name:?}; write one of these, with an optional `at ROUTE` or `with many ROUTE`: {known}"
+        )));
+    };
+    Ok(Plan::only(trial))
+}
+
+/// What no trial can see.
+fn unjudged(stack: &Stack, plan: &Plan, original: &ComposeProject) -> Vec<String> {
+    let baseline = &stack.baseline;
+    let only_command = "only the time and the exit code of the command count";
+    let mut lines = Vec::new();
+    if !baseline.unreadable.is_empty() {
+        let places = Vec::from_iter(baseline.unreadable.iter().cloned()).join(", ");
+        lines.push(format!("mesita cannot read the command's traffic at {places}; there, {only_command}"));
+    } else if baseline.routes.is_empty() {
+        lines.push(format!("the command sends nothing to the ports of the project, so {only_command}"));
     }
-    Ok(plan)
+    for route in baseline.routes.iter().filter(|route| !route.is_reliable) {
+        lines.push(format!("{} also fails without a fault, so its failures do not count", route.name));
+    }
+    for link in &plan.impossible {
+        lines.push(format!(
+            "{} leads to a single replica of a service with a primary, and is not tried",
+            link.join(" → ")
+        ));
+    }
+    for (name, _) in original.services.iter().filter(|(_, one)| one.networking.mode == NetworkMode::Host) {
+        lines.push(format!("{name} uses the network of the host, so its links are not seen"));
+    }
+    if let Some(problem) = &stack.outside_problem {
+        lines.push(format!("calls to outside hosts are not seen: {}", first_line(problem)));
+    }
+    lines
+}
+
+/// Removes the copy, with the images that the command has built under its name.
+async fn remove(stack: Stack) -> Result<(), ProjectError> {
+    let engine = stack.project.containers().clone();
+    stack.project.down().await?;
+    for (image, _) in engine.built_images().await? {
+        if image.contains(&engine.project) {
+            engine.remove_resource(ResourceKind::Image, &image).await?;
+        }
+    }
+    Ok(())
 }
 
 fn read_accepted(path: &Path) -> Result<BTreeSet<String>, ProjectError> {
@@ -157,9 +236,4 @@ fn read_accepted(path: &Path) -> Result<BTreeSet<String>, ProjectError> {
             path.display()
         ))
     })
-}
-
-fn write_report(folder: &Path, found: &Exploration) -> Result<(), ProjectError> {
-    let mut files = found.files().into_iter().map(|(name, text)| (folder.join(name), text));
-    files.try_for_each(|(path, text)| fs::write(&path, text).map_err(ProjectError::of_file(&path)))
 }

@@ -1,6 +1,6 @@
 //! The ports at which the command reaches the project. Bytes pass unchanged, and HTTP requests are reported on the way.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -9,11 +9,16 @@ use mesita_compose::reader::model::{HostPort, Protocol};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::core::http::{StatusReader, request_line};
+use super::core::http::{SWITCHING_PROTOCOLS, StatusReader, request_line};
+use super::core::run::Recording;
 use crate::Project;
 
 /// Bytes that are passed on at once.
 const CHUNK_BYTES: usize = 64 << 10;
+/// Bytes of an answer that are read at once, if only its status counts.
+const STATUS_BYTES: usize = 1 << 10;
+/// Bytes of the longest request that can be sent again.
+const MAX_RECORDED_BYTES: usize = 64 << 10;
 /// The engine's proxy accepts each connection, and ends it within this time if the service does not listen yet.
 const REFUSAL_TIME: Duration = Duration::from_millis(200);
 
@@ -34,7 +39,18 @@ pub(super) trait RequestObserver {
     /// Returns a number for the request.
     async fn on_request(&self, service: &str, method: &str, target: &str) -> usize;
     /// Without a status, the service has ended the connection.
-    async fn on_answer(&self, request: usize, status: Option<u16>);
+    async fn on_answer(&self, request: usize, status: Option<u16>, recording: Option<Recording>);
+    /// Bytes have passed that belong to no request of HTTP/1.
+    fn on_unreadable(&self, port: &ObservedPort, sender: Sender);
+    /// The service has ended a connection without sending anything.
+    fn on_refusal(&self);
+}
+
+/// An end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sender {
+    Client,
+    Service,
 }
 
 impl ObservedPort {
@@ -95,37 +111,79 @@ impl ObservedPort {
         tokio::time::timeout(limit, waiting).await.is_ok()
     }
 
+    /// Sends a request on a new connection, and returns the status of its answer.
+    pub(super) async fn request(&self, bytes: &[u8]) -> io::Result<u16> {
+        let mut far = TcpStream::connect(self.upstream).await?;
+        far.write_all(bytes).await?;
+        let mut chunk = vec![0; STATUS_BYTES];
+        let mut reader = StatusReader::default();
+        loop {
+            let length = far.read(&mut chunk).await?;
+            if length == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if let Some(status) = reader.push(&chunk[..length]) {
+                return Ok(status);
+            }
+        }
+    }
+
     /// Passes one connection on. If the client gives up on a request, the service keeps its time to answer.
     pub(super) async fn pass(&self, near: &mut TcpStream, observer: &impl RequestObserver) -> io::Result<()> {
         let mut far = TcpStream::connect(self.upstream).await?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
-        let ((mut from_client, mut to_client), (mut from_service, mut to_service)) =
-            (near.split(), far.split());
+        let (mut from_client, mut to_client) = near.split();
+        let (mut from_service, mut to_service) = far.split();
+        let open_request = Cell::new(None);
+        // Its bytes, unless they are too many.
+        let recorded: RefCell<Option<Vec<u8>>> = RefCell::new(None);
+        let speaks_http = Cell::new(false);
         // The lock keeps the end of the connection from overtaking the report of a request.
-        let (open_request, reporting) = (Cell::new(None), tokio::sync::Mutex::new(()));
+        let reporting = tokio::sync::Mutex::new(());
         let asking = async {
             let mut chunk = vec![0; CHUNK_BYTES];
             while let Ok(length @ 1..) = from_client.read(&mut chunk).await {
-                if let (None, Some((method, target))) = (open_request.get(), request_line(&chunk[..length])) {
+                let bytes = &chunk[..length];
+                if let (None, Some((method, target))) = (open_request.get(), request_line(bytes)) {
                     let _reporting = reporting.lock().await;
                     open_request.set(Some(observer.on_request(&self.service, method, target).await));
+                    recorded.replace(Some(Vec::new()));
+                    speaks_http.set(true);
+                } else if !speaks_http.get() {
+                    observer.on_unreadable(self, Sender::Client);
                 }
-                to_service.write_all(&chunk[..length]).await?;
+                record(&mut recorded.borrow_mut(), bytes);
+                to_service.write_all(bytes).await?;
             }
             if open_request.get().is_none() { to_service.shutdown().await } else { Ok(()) }
         };
         let answering = async {
-            let (mut chunk, mut reader) = (vec![0; CHUNK_BYTES], StatusReader::default());
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let mut reader = StatusReader::default();
+            let mut is_first = true;
             loop {
                 let read = from_service.read(&mut chunk).await;
                 drop(reporting.lock().await);
                 let bytes = &chunk[..*read.as_ref().unwrap_or(&0)];
+                if std::mem::take(&mut is_first) && bytes.is_empty() {
+                    observer.on_refusal();
+                }
                 let status = open_request.get().and_then(|_| reader.push(bytes));
+                if status == Some(SWITCHING_PROTOCOLS) {
+                    speaks_http.set(false);
+                }
+                if !speaks_http.get() && !bytes.is_empty() {
+                    observer.on_unreadable(self, Sender::Service);
+                }
                 if (status.is_some() || bytes.is_empty())
                     && let Some(request) = open_request.take()
                 {
-                    observer.on_answer(request, status).await;
+                    let recording = recorded
+                        .take()
+                        .filter(|_| speaks_http.get())
+                        .map(|bytes| Recording { port: self.address.port(), bytes });
+                    observer.on_answer(request, status, recording).await;
                 }
                 if read? == 0 {
                     return Ok(());
@@ -143,10 +201,16 @@ impl ObservedPort {
     }
 }
 
+/// Adds to the bytes of a request, or gives them up.
+fn record(recorded: &mut Option<Vec<u8>>, more: &[u8]) {
+    match recorded {
+        Some(bytes) if bytes.len() + more.len() <= MAX_RECORDED_BYTES => bytes.extend(more),
+        _ => *recorded = None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
-
     use super::*;
 
     const REQUEST: &[u8] = b"GET /a HTTP/1.1\r\n\r\n";
@@ -157,13 +221,22 @@ mod tests {
             self.borrow().len() - 1
         }
 
-        async fn on_answer(&self, request: usize, status: Option<u16>) {
-            self.borrow_mut()[request] += &format!(" {status:?}");
+        async fn on_answer(&self, request: usize, status: Option<u16>, recording: Option<Recording>) {
+            let length = recording.map(|recording| recording.bytes.len());
+            self.borrow_mut()[request] += &format!(" {status:?} {length:?}");
+        }
+
+        fn on_unreadable(&self, _port: &ObservedPort, sender: Sender) {
+            self.borrow_mut().push(format!("{sender:?}"));
+        }
+
+        fn on_refusal(&self) {
+            self.borrow_mut().push("refusal".to_owned());
         }
     }
 
-    /// Lets `script` play the client and the service of one connection, and returns what was reported.
-    async fn reported(script: impl AsyncFnOnce(TcpStream, TcpStream)) -> Vec<String> {
+    /// A port, and the listener of its service.
+    async fn port() -> (ObservedPort, TcpListener) {
         let listen = || async { TcpListener::bind("127.0.0.1:0").await.unwrap() };
         let (listener, service) = (listen().await, listen().await);
         let (address, upstream) = (listener.local_addr().unwrap(), service.local_addr().unwrap());
@@ -175,7 +248,14 @@ mod tests {
             listener,
             upstream,
         };
-        let (client, seen) = (TcpStream::connect(address).await.unwrap(), RefCell::new(Vec::new()));
+        (port, service)
+    }
+
+    /// Lets `script` play the client and the service of one connection, and returns what was reported.
+    async fn reported(script: impl AsyncFnOnce(TcpStream, TcpStream)) -> Vec<String> {
+        let (port, service) = port().await;
+        let client = TcpStream::connect(port.address).await.unwrap();
+        let seen = RefCell::new(Vec::new());
         let passing = async { drop(port.pass(&mut port.listener.accept().await.unwrap().0, &seen).await) };
         let playing = async { script(client, service.accept().await.unwrap().0).await };
         tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(passing, playing) })
@@ -200,7 +280,7 @@ mod tests {
             send(&mut service, &mut client, b"HTTP/1.1 507 Full\r\n\r\n").await;
             send(&mut client, &mut service, REQUEST).await;
         });
-        assert_eq!(seen.await, ["PUT /file Some(507)", "GET /a None"]);
+        assert_eq!(seen.await, ["PUT /file Some(507) None", "GET /a None Some(19)"]);
     }
 
     #[tokio::test]
@@ -211,7 +291,7 @@ mod tests {
             service.read_exact(&mut [0; REQUEST.len()]).await.unwrap();
             service.write_all(b"HTTP/1.1 504 Late\r\n\r\n").await.unwrap();
         });
-        assert_eq!(seen.await, ["GET /a Some(504)"]);
+        assert_eq!(seen.await, ["GET /a Some(504) Some(19)"]);
     }
 
     #[tokio::test]
@@ -223,6 +303,48 @@ mod tests {
             assert_eq!(service.read(&mut [0]).await.unwrap(), 0);
             send(&mut service, &mut client, b"221 bye\r\n").await;
         });
-        assert_eq!(seen.await, [""; 0]);
+        assert_eq!(seen.await, ["Service", "Client", "Service"]);
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_ends_without_a_byte_is_refused() {
+        assert_eq!(reported(async |_client, service| drop(service)).await, ["refusal"]);
+    }
+
+    #[tokio::test]
+    async fn a_websocket_is_unreadable_after_its_handshake() {
+        let seen = reported(async |mut client, mut service| {
+            send(&mut client, &mut service, REQUEST).await;
+            send(&mut service, &mut client, b"HTTP/1.1 101 Switching Protocols\r\n\r\n").await;
+            send(&mut client, &mut service, b"\x81\x00").await;
+        });
+        assert_eq!(seen.await, ["GET /a Some(101) None", "Service", "Client"]);
+    }
+
+    #[tokio::test]
+    async fn a_repeated_request_gets_the_final_status_or_an_error() {
+        for (answer, expected) in [
+            (&b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 503 No\r\n"[..], Some(503)),
+            (b"HTTP/1.1 2", None),
+            (b"", None),
+        ] {
+            let (port, service) = port().await;
+            let answering = async {
+                let (mut connection, _) = service.accept().await.unwrap();
+                connection.read_exact(&mut [0; REQUEST.len()]).await.unwrap();
+                connection.write_all(answer).await.unwrap();
+            };
+            assert_eq!(tokio::join!(port.request(REQUEST), answering).0.ok(), expected);
+        }
+    }
+
+    #[test]
+    fn a_request_beyond_the_limit_is_never_recorded_in_part() {
+        let mut recorded = Some(vec![0; MAX_RECORDED_BYTES - 1]);
+        record(&mut recorded, b"a");
+        assert!(recorded.is_some());
+        record(&mut recorded, b"b");
+        record(&mut recorded, b"");
+        assert_eq!(recorded, None);
     }
 }

@@ -27,9 +27,9 @@ impl Process {
         Ok(Self { group: child.id().map(|id| Pid::from_raw(id.cast_signed())), child, output })
     }
 
-    /// The exit code, once there is one.
-    pub(super) fn code(&mut self) -> io::Result<Option<u8>> {
-        Ok(self.child.try_wait()?.map(exit_code))
+    /// Waits for the exit code.
+    pub(super) async fn wait(&mut self) -> io::Result<u8> {
+        Ok(exit_code(self.child.wait().await?))
     }
 
     /// Ends the command, and returns the end of its output.
@@ -57,8 +57,7 @@ mod tests {
     async fn a_command_that_reads_input_floods_its_output_and_leaves_a_child_still_ends() {
         let script = r"cat; yes | head -c 1000000; printf '\377end' >&2; sleep 1000 & kill -TERM $$";
         let mut process = Process::start(Command::new("sh").args(["-c", script])).unwrap();
-        process.child.wait().await.unwrap();
-        assert_eq!(process.code().unwrap(), Some(143));
+        assert_eq!(process.wait().await.unwrap(), 143);
         let output = process.finish().unwrap();
         assert!(output.ends_with("y\n\u{fffd}end") && output.chars().count() as u64 == OUTPUT_BYTES);
     }

@@ -1,35 +1,51 @@
 //! One run of a command: serves its ports, records its requests, and begins and ends its fault.
+//!
+//! Under a fault, [`Recorder::hold_fault`] waits until the command has shown all that it can, replays the requests that it has
+//! not got to, watches a worker whose link hangs, and heals.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use mesita_api::faults::LinkPackets;
 use mesita_base::time::Timestamp;
 use tokio::sync::OnceCell;
 
-use super::core::baseline::{Exchange, Run};
-use super::core::plan::{Effect, Trial, is_awaited, may_heal};
-use super::ports::{ObservedPort, RequestObserver};
+use super::core::healing::{
+    CommandProgress, WorkerProgress, command_progress, hanging_worker, is_awaited, worker_progress,
+};
+use super::core::plan::{long_hold, replays};
+use super::core::run::{Exchange, Overrun, Recording, Run};
+use super::core::traffic::{PacketCounts, Traffic, growth};
+use super::core::trial::{Effect, Trial};
+use super::counter::{LinkCounter, READING_INTERVAL};
+use super::fault::TrialFault;
+use super::ports::{ObservedPort, RequestObserver, Sender};
 use super::process::Process;
+use super::replay::replay;
 use super::stack::{BACKGROUND_TIME, Stack};
+use crate::ProjectError;
 use crate::deployment::POLL_INTERVAL;
-use crate::{Outage, ProjectError};
-
-/// The time that a delay adds to each round trip.
-const DELAY: Duration = Duration::from_millis(500);
 
 /// What happens beside the command.
 #[derive(Clone, Copy)]
 pub(super) enum RunMode<'a> {
     Plain,
-    /// Each request notes the links on which this fault has counted packets.
-    Counting(&'a Outage),
-    Faulty(&'a Trial),
-    /// The command is ended when it asks for more than this many requests.
-    Stopped(usize),
+    /// Each request notes the packets that this counter has seen meanwhile.
+    Counting(&'a LinkCounter),
+    /// `earlier` is the last run that has passed on the present data.
+    Faulty {
+        trial: &'a Trial,
+        earlier: Option<&'a Run>,
+    },
+    /// The command is ended when it asks for more than `length` requests. Then the `replays` are sent.
+    Control {
+        length: Option<usize>,
+        replays: &'a [&'a Exchange],
+    },
 }
 
 struct Recorder<'a> {
@@ -37,9 +53,13 @@ struct Recorder<'a> {
     mode: RunMode<'a>,
     run: RefCell<Run>,
     /// The counters at the beginning of each open request.
-    counters: RefCell<BTreeMap<usize, Vec<LinkPackets>>>,
-    /// When the fault began, and the fault unless it is a crash.
-    fault: OnceCell<(Timestamp, Option<Outage>)>,
+    counts: RefCell<BTreeMap<usize, PacketCounts>>,
+    /// Feeds `traffic`, in the trials that need it.
+    counter: Option<LinkCounter>,
+    traffic: RefCell<Traffic>,
+    fault: OnceCell<TrialFault>,
+    /// When the fault was first seen to have hit a packet.
+    first_hit: Cell<Option<Timestamp>>,
     /// Whether the fault is about to begin, or has begun.
     is_triggered: Cell<bool>,
     is_stopped: Cell<bool>,
@@ -54,150 +74,285 @@ pub(super) async fn run(
     mode: RunMode<'_>,
     limit: Duration,
 ) -> Result<Run, ProjectError> {
-    let (run, counters, fault, is_triggered, is_stopped, error) = Default::default();
-    let recorder = Recorder { stack, mode, run, counters, fault, is_triggered, is_stopped, error };
+    let recorder = Box::pin(Recorder::prepare(stack, mode)).await?;
+    let unusable = |error| ProjectError::Request(format!("{} cannot be run: {error}", words[0]));
+    let began = stack.now();
+    recorder.run.replace(Run { began, last_sent: began, ..Run::default() });
+    let mut process = Process::start(&mut stack.command(words)).map_err(unusable)?;
     tokio::select! {
-        ended = Box::pin(recorder.supervise(words, limit)) => ended?,
+        ended = Box::pin(recorder.supervise(limit)) => ended?,
+        Err(error) = recorder.await_exit(&mut process) => return Err(unusable(error)),
+        Err(error) = Box::pin(recorder.follow_traffic()) => return Err(error),
         Err(error) = try_join_all(stack.ports.iter().map(|port| recorder.serve(port))) => {
             return Err(ProjectError::Request(format!("a connection of the command cannot be accepted: {error}")));
         }
     }
-    Ok(recorder.run.take())
+    let mut run = recorder.run.take();
+    run.output = process.finish().map_err(unusable)?;
+    if run.code.is_none() {
+        run.took = stack.now().since(began);
+        stack.end_one_off_containers().await?;
+    }
+    Ok(run)
 }
 
-impl Recorder<'_> {
+impl<'a> Recorder<'a> {
+    /// Begins the fault, unless a request is to do that.
+    async fn prepare(stack: &'a Stack, mode: RunMode<'a>) -> Result<Self, ProjectError> {
+        let mut recorder = Self {
+            stack,
+            mode,
+            run: RefCell::default(),
+            counts: RefCell::default(),
+            counter: None,
+            traffic: RefCell::default(),
+            fault: OnceCell::new(),
+            first_hit: Cell::new(None),
+            is_triggered: Cell::new(false),
+            is_stopped: Cell::new(false),
+            error: Cell::new(None),
+        };
+        let RunMode::Faulty { trial, .. } = mode else { return Ok(recorder) };
+        let baseline = &stack.baseline;
+        // The counter also starts the relays, so that a request does not wait for them.
+        let needs_relays = trial.at.is_some() && trial.effect != Effect::Crash;
+        if needs_relays || baseline.has_test_container || hanging_worker(baseline, trial).is_some() {
+            recorder.counter = Some(LinkCounter::start(&stack.project).await?);
+        }
+        if trial.at.is_none() {
+            recorder.begin_fault(trial).await?;
+            if baseline.background_links.iter().any(|link| trial.affects(link)) {
+                tokio::time::sleep(BACKGROUND_TIME).await;
+            }
+        }
+        Ok(recorder)
+    }
+
     async fn serve(&self, port: &ObservedPort) -> std::io::Result<()> {
         let accepted = stream::repeat(()).then(|()| port.listener.accept());
         let passing = accepted.try_for_each_concurrent(None, |(mut near, _)| async move {
             self.run.borrow_mut().used_ports.insert(port.address.port());
+            self.run.borrow_mut().last_sent = self.stack.now();
             // The client gets the error as a reset.
             Box::pin(port.pass(&mut near, self)).await.or_else(|_| near.set_zero_linger())
         });
         passing.await
     }
 
-    async fn supervise(&self, words: &[String], limit: Duration) -> Result<(), ProjectError> {
-        let (stack, baseline) = (self.stack, &self.stack.baseline);
-        if let RunMode::Faulty(trial) = self.mode {
-            self.prepare_fault(trial).await?;
+    async fn await_exit(&self, process: &mut Process) -> std::io::Result<Infallible> {
+        let code = process.wait().await?;
+        self.run.replace_with(|run| Run {
+            code: Some(code),
+            took: self.stack.now().since(run.began),
+            ..std::mem::take(run)
+        });
+        pending().await
+    }
+
+    async fn follow_traffic(&self) -> Result<Infallible, ProjectError> {
+        let Some(counter) = &self.counter else { return pending().await };
+        let noting = async {
+            loop {
+                let of_test = self.traffic.borrow().last_use(|link| self.stack.baseline.is_of_test(link));
+                let last_sent = self.run.borrow().last_sent;
+                self.run.borrow_mut().last_sent = last_sent.max(of_test.unwrap_or_default());
+                self.note_hit().await?;
+                tokio::time::sleep(READING_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            failed = counter.follow(self.stack, &self.traffic) => failed,
+            failed = noting => failed,
         }
-        let unusable = |error| ProjectError::Request(format!("{} cannot be run: {error}", words[0]));
-        let (began, mut process) =
-            (stack.now(), Process::start(&mut stack.command(words)).map_err(unusable)?);
-        let (mut deadline, mut ended) = (began.after(limit), began);
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            self.error.take().map_or(Ok(()), Err)?;
-            let (now, code) = (stack.now(), process.code().map_err(unusable)?);
-            if std::mem::replace(&mut self.run.borrow_mut().code, code).is_none() {
-                ended = now;
+    }
+
+    /// Returns whether the fault has hit something. A crash always has.
+    async fn note_hit(&self) -> Result<bool, ProjectError> {
+        if let (Some(fault), None) = (self.fault.get(), self.first_hit.get())
+            && fault.packets().await? != Some(0)
+        {
+            self.first_hit.set(Some(self.stack.now()));
+        }
+        Ok(self.first_hit.get().is_some())
+    }
+
+    async fn supervise(&self, limit: Duration) -> Result<(), ProjectError> {
+        if let RunMode::Faulty { trial, earlier } = self.mode {
+            self.wait_until(limit, |run| self.is_triggered.get() || run.code.is_some()).await?;
+            if self.is_triggered.get() {
+                Box::pin(self.hold_fault(trial, earlier)).await?;
             }
-            if !self.is_triggered.get() || self.run.borrow().fault_time.is_some() {
-                if code.is_some() || now > deadline || self.is_stopped.get() {
-                    break;
-                }
-            } else if let Some((since, outage)) =
-                self.fault.get().filter(|(since, _)| may_heal(baseline, &self.run.borrow(), *since, now))
-            {
-                self.run.borrow_mut().fault_time = Some(*since..now);
-                self.heal(outage.as_ref()).await?;
-                deadline = stack.now().after(limit);
-            }
+        }
+        if !self.wait_until(limit, |run| run.code.is_some() || self.is_stopped.get()).await? {
+            self.run.borrow_mut().overrun.get_or_insert(Overrun::WithoutFault);
         }
         self.is_stopped.set(true);
-        let output = process.finish().map_err(unusable)?;
-        while self.run.borrow().exchanges.iter().any(|one| is_awaited(baseline, one, stack.now())) {
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let is_open = |one: &Exchange| is_awaited(&self.stack.baseline, one, self.stack.now());
+        self.wait_until(Duration::MAX, |run| !run.exchanges.iter().any(is_open)).await?;
+        if let RunMode::Control { replays, .. } = self.mode {
+            self.replay_all(replays).await;
         }
-        self.run.replace(Run { output, began, took: ended.since(began), ..self.run.take() });
         Ok(())
     }
 
-    async fn prepare_fault(&self, trial: &Trial) -> Result<(), ProjectError> {
-        match (&trial.at, &trial.services[..]) {
-            // This starts the relays, so that the request does not wait for them.
-            (Some(_), [client, server]) => self.stack.count(client, server).await?.heal().await?,
-            (Some(_), _) => {}
-            (None, [_]) => self.begin_fault(trial).await?,
-            (None, _) => {
-                self.begin_fault(trial).await?;
-                tokio::time::sleep(BACKGROUND_TIME).await;
+    /// Returns whether the condition has come true in time.
+    async fn wait_until(
+        &self,
+        limit: Duration,
+        condition: impl Fn(&Run) -> bool,
+    ) -> Result<bool, ProjectError> {
+        let began = self.stack.now();
+        loop {
+            if let Some(error) = self.error.take() {
+                return Err(error);
             }
+            if condition(&self.run.borrow()) {
+                return Ok(true);
+            }
+            if self.stack.now().since(began) > limit {
+                return Ok(false);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Ok(())
     }
 
     /// Returns when the fault is in effect, or has been.
-    async fn begin_fault(&self, trial: &Trial) -> Result<(), ProjectError> {
+    async fn begin_fault(&self, trial: &Trial) -> Result<&TrialFault, ProjectError> {
         self.is_triggered.set(true);
-        let (project, first) = (&self.stack.project, &trial.services[0]);
-        let link = || project.link(first, &trial.services[1]);
-        let beginning = self.fault.get_or_try_init(|| async {
-            let outage = match trial.effect {
-                Effect::Hang => Some(link()?.hang().await?),
-                Effect::Reset => Some(link()?.reset().await?),
-                Effect::Delay => Some(link()?.delay(DELAY).await?),
-                Effect::Crash => project.service(first)?.kill_until_started().await.map(|()| None)?,
-            };
-            Ok((self.stack.now(), outage))
-        });
-        Box::pin(beginning).await.map(drop)
+        Box::pin(self.fault.get_or_try_init(|| TrialFault::begin(self.stack, trial))).await
     }
 
-    async fn heal(&self, outage: Option<&Outage>) -> Result<(), ProjectError> {
-        if let Some(outage) = outage {
-            outage.heal().await?;
-            let packets = outage.packets().await?;
-            self.run.borrow_mut().packets = Some(packets);
-        } else if let RunMode::Faulty(trial) = self.mode {
-            match self.stack.project.service(&trial.services[0])?.start().await {
-                // The trial finds that again when it waits for the health of all services.
-                Err(ProjectError::Failed { .. } | ProjectError::Timeout { .. }) => {}
-                other => other?,
-            }
+    async fn hold_fault(&self, trial: &Trial, earlier: Option<&Run>) -> Result<(), ProjectError> {
+        let baseline = &self.stack.baseline;
+        let fault = self.begin_fault(trial).await?;
+        let progress = Cell::new(CommandProgress::Busy);
+        let is_over = |run: &Run| {
+            progress.set(command_progress(baseline, run, fault.since, self.stack.now()));
+            progress.get() != CommandProgress::Busy
+        };
+        self.wait_until(Duration::MAX, is_over).await?;
+        if let CommandProgress::Overrun(overrun) = progress.get() {
+            self.run.borrow_mut().overrun = Some(overrun);
         }
+        // A later start follows a trial that has had the replays.
+        if let (Some(earlier), None) = (earlier, &trial.at) {
+            let requests = {
+                let run = self.run.borrow();
+                let requested = Vec::from_iter(run.exchanges.iter().filter(|one| one.began >= fault.since));
+                replays(baseline, trial, earlier, &requested)
+            };
+            self.replay_all(&requests).await;
+        }
+        // A service may use its link only every few seconds.
+        let deadline = fault.since.after(long_hold(baseline));
+        while trial.at.is_none() && !self.note_hit().await? && self.stack.now() < deadline {
+            tokio::time::sleep(READING_INTERVAL).await;
+        }
+        if let Some(worker) = hanging_worker(baseline, trial) {
+            let is_stuck = self.is_stuck_and_healthy(worker).await?;
+            self.run.borrow_mut().has_stuck_worker = is_stuck;
+        }
+        // A container that starts under the counter would wait for its relay.
+        if let Some(counter) = &self.counter {
+            counter.stop().await?;
+        }
+        self.run.borrow_mut().fault_time = Some(fault.since..self.stack.now());
+        let packets = fault.heal().await?;
+        self.run.borrow_mut().packets = packets;
         Ok(())
     }
 
-    async fn read_counters(&self) -> Vec<LinkPackets> {
-        let RunMode::Counting(outage) = self.mode else { return Vec::new() };
-        self.or_end_run(outage.counted().await.map(|fault| fault.links))
+    /// Sends the requests one by one, as a command would. One that hangs may hold the only thread, so it is the last.
+    async fn replay_all(&self, requests: &[&Exchange]) {
+        for request in requests {
+            let exchange = replay(self.stack, request).await;
+            let has_hung = exchange.took.is_none();
+            self.run.borrow_mut().replays.push(exchange);
+            if has_hung {
+                return;
+            }
+        }
     }
 
-    fn or_end_run<T: Default>(&self, result: Result<T, ProjectError>) -> T {
-        result.map_err(|error| self.error.set(Some(error))).unwrap_or_default()
+    /// Waits until a worker whose link hangs goes on, or its health check fails, or it has been silent for too long.
+    async fn is_stuck_and_healthy(&self, worker: &String) -> Result<bool, ProjectError> {
+        let (Some(hit), Some(check)) = (self.first_hit.get(), self.stack.project.health_check(worker)) else {
+            return Ok(false);
+        };
+        let progress = |run: &Run| {
+            let last_sent = self.traffic.borrow().last_use(|link| link.contains(worker)).unwrap_or_default();
+            worker_progress(&self.stack.baseline, worker, run, hit, last_sent, self.stack.now())
+        };
+        loop {
+            self.wait_until(BACKGROUND_TIME, |run| progress(run) != WorkerProgress::Silent).await?;
+            let state = progress(&self.run.borrow());
+            if state == WorkerProgress::Unaffected || !self.stack.passes_check(worker, &check).await? {
+                return Ok(false);
+            }
+            if state == WorkerProgress::Stuck {
+                return Ok(true);
+            }
+        }
+    }
+
+    async fn read_counts(&self) -> PacketCounts {
+        let RunMode::Counting(counter) = self.mode else { return PacketCounts::new() };
+        counter.read().await.unwrap_or_else(|error| {
+            self.error.set(Some(error));
+            PacketCounts::new()
+        })
     }
 }
 
 impl RequestObserver for Recorder<'_> {
     async fn on_request(&self, service: &str, method: &str, target: &str) -> usize {
-        let (service, method, target) = (service.to_owned(), method.to_owned(), target.to_owned());
-        let exchange = Exchange { service, method, target, ..Exchange::default() };
-        let is_beyond =
-            matches!(self.mode, RunMode::Stopped(count) if self.run.borrow().exchanges.len() >= count);
+        let exchange = Exchange {
+            service: service.to_owned(),
+            method: method.to_owned(),
+            target: target.to_owned(),
+            ..Exchange::default()
+        };
+        let sent = self.run.borrow().exchanges.len();
+        let is_beyond = matches!(self.mode, RunMode::Control { length: Some(length), .. } if sent >= length);
         if is_beyond || self.is_stopped.get() {
             self.is_stopped.set(true);
-            return std::future::pending().await;
+            return pending().await;
         }
-        if let RunMode::Faulty(trial) = self.mode
+        if let RunMode::Faulty { trial, .. } = self.mode
             && trial.at == Some(self.stack.baseline.route_name(&exchange))
+            && let Err(error) = self.begin_fault(trial).await
         {
-            self.or_end_run(self.begin_fault(trial).await);
+            self.error.set(Some(error));
         }
-        let counters = self.read_counters().await;
-        let exchanges = &mut self.run.borrow_mut().exchanges;
-        self.counters.borrow_mut().insert(exchanges.len(), counters);
-        exchanges.push(Exchange { began: self.stack.now(), ..exchange });
-        exchanges.len() - 1
+        let counts = self.read_counts().await;
+        let mut run = self.run.borrow_mut();
+        let number = run.exchanges.len();
+        self.counts.borrow_mut().insert(number, counts);
+        run.last_sent = self.stack.now();
+        run.exchanges.push(Exchange { began: self.stack.now(), ..exchange });
+        number
     }
 
-    async fn on_answer(&self, request: usize, status: Option<u16>) {
-        let (now, after) = (self.stack.now(), self.read_counters().await);
-        let before = self.counters.borrow_mut().remove(&request).unwrap_or_default();
+    async fn on_answer(&self, request: usize, status: Option<u16>, recording: Option<Recording>) {
+        let now = self.stack.now();
+        let after = self.read_counts().await;
+        let before = self.counts.borrow_mut().remove(&request).unwrap_or_default();
         let exchange = &mut self.run.borrow_mut().exchanges[request];
-        (exchange.took, exchange.status) = (Some(now.since(exchange.began)), status);
-        exchange.links.extend(
-            after.into_iter().filter(|link| !before.contains(link)).map(|link| [link.client, link.server]),
-        );
+        exchange.took = Some(now.since(exchange.began));
+        exchange.status = status;
+        exchange.recording = recording;
+        exchange.links = growth(&before, &after);
+    }
+
+    fn on_refusal(&self) {
+        self.run.borrow_mut().last_refusal = self.stack.now();
+    }
+
+    fn on_unreadable(&self, port: &ObservedPort, sender: Sender) {
+        let mut run = self.run.borrow_mut();
+        run.unreadable.insert((port.service.clone(), port.container_port));
+        if sender == Sender::Client {
+            run.last_sent = self.stack.now();
+        }
     }
 }

@@ -5,19 +5,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mesita_api::faults::LinkEffect;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
 use tokio::process::Command;
 
-use super::core::baseline::{Baseline, ServicePair};
-use super::core::http::replace_port;
+use super::core::baseline::Baseline;
+use super::core::command_line::replace_port;
 use super::ports::ObservedPort;
 use crate::health::is_running;
-use crate::{Checkpoint, Outage, Project, ProjectError, TestCluster, address_variable};
+use crate::jobs::could_be_job;
+use crate::{COPY_VARIABLE, Checkpoint, Project, ProjectError, TestCluster, address_variable};
 
 /// Time without the command in which services use their links by themselves: to find these, and to let a fault reach them.
 pub(super) const BACKGROUND_TIME: Duration = Duration::from_secs(1);
+/// The time after which a health check that mesita runs itself counts as failed.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Stack {
     pub(super) project: Project,
@@ -25,6 +27,10 @@ pub(super) struct Stack {
     /// For each port, whether its service listens after a start.
     pub(super) listens: Vec<bool>,
     pub(super) baseline: Baseline,
+    /// The services that may be jobs, although the files do not say so.
+    pub(super) possible_jobs: Vec<String>,
+    /// Why the calls to outside hosts could not be counted.
+    pub(super) outside_problem: Option<String>,
     cluster_address: String,
     clock: SystemClock,
 }
@@ -34,32 +40,50 @@ impl Stack {
         cluster: &TestCluster,
         project: Project,
         ports: Vec<ObservedPort>,
+        original: &mesita_compose::reader::Project,
         patience: Duration,
     ) -> Self {
-        let (mut baseline, cluster_address) = (Baseline::default(), cluster.target.address().to_owned());
+        let mut baseline = Baseline::default();
         baseline.patience = patience;
-        Self { project, ports, listens: Vec::new(), baseline, cluster_address, clock: SystemClock::new() }
+        for (name, service) in &original.services {
+            if let Some(replica) = &service.replica {
+                baseline.replicas.insert(name.clone(), replica.has_primary);
+                baseline.replica_sets.insert(replica.service.clone());
+            }
+        }
+        let possible_jobs = original.services.iter().filter(|(_, service)| could_be_job(service));
+        Self {
+            project,
+            ports,
+            listens: Vec::new(),
+            baseline,
+            possible_jobs: possible_jobs.map(|(name, _)| name.clone()).collect(),
+            outside_problem: None,
+            cluster_address: cluster.target.address().to_owned(),
+            clock: SystemClock::new(),
+        }
     }
 
     pub(super) fn now(&self) -> Timestamp {
         self.clock.now().wall
     }
 
-    /// Without health checks, a service can lose the race with its database, so a failed start gets another try.
+    /// Returns to the checkpoint, and waits for the ports.
     pub(super) async fn reset(&self, checkpoint: &Checkpoint) -> Result<(), ProjectError> {
         match self.project.reset(checkpoint).await {
-            Err(ProjectError::Failed { .. }) => self.project.reset(checkpoint).await,
-            other => other,
+            // Without health checks, a service can lose the race with its database.
+            Err(ProjectError::Failed { .. }) => self.project.reset(checkpoint).await?,
+            other => other?,
         }
-    }
-
-    /// Empties the folder that the commands of a trial share, and waits for the ports.
-    pub(super) async fn prepare_run(&self) -> Result<(), ProjectError> {
-        let folder = self.trial_folder();
-        let emptied = if folder.exists() { std::fs::remove_dir_all(&folder) } else { Ok(()) };
-        emptied.and_then(|()| std::fs::create_dir(&folder)).map_err(ProjectError::of_file(&folder))?;
         self.wait_for_ports().await;
         Ok(())
+    }
+
+    /// Empties the folder that the commands of a trial share.
+    pub(super) fn empty_trial_folder(&self) -> Result<(), ProjectError> {
+        let folder = self.trial_folder();
+        let emptied = if folder.exists() { std::fs::remove_dir_all(&folder) } else { Ok(()) };
+        emptied.and_then(|()| std::fs::create_dir(&folder)).map_err(ProjectError::of_file(&folder))
     }
 
     /// If a service does not listen in time, the command will show that.
@@ -83,7 +107,8 @@ impl Stack {
         for port in &self.ports {
             command.env(address_variable(&port.service, port.container_port), port.address.to_string());
         }
-        command.env("COMPOSE_PROJECT_NAME", self.project.name()).env("MESITA_ADDR", &self.cluster_address);
+        command.env("COMPOSE_PROJECT_NAME", self.project.name()).env(COPY_VARIABLE, self.project.name());
+        command.env("MESITA_ADDR", &self.cluster_address);
         command.env("MESITA_TRIAL_DIR", self.trial_folder());
         command
     }
@@ -102,12 +127,24 @@ impl Stack {
         5 * self.baseline.patience
     }
 
-    pub(super) async fn count(&self, from: &str, to: &str) -> Result<Outage, ProjectError> {
-        self.project.link(from, to)?.inject(LinkEffect::Count).await
+    /// Whether a health check passes now. The cluster reports a failure only after the check's retries.
+    pub(super) async fn passes_check(&self, service: &str, check: &[String]) -> Result<bool, ProjectError> {
+        let command = crate::Command::new(check).timeout(CHECK_TIMEOUT);
+        match self.project.service(service)?.exec(command).await {
+            Ok(output) => Ok(output.success()),
+            Err(ProjectError::Timeout { .. } | ProjectError::NotRunning { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Kills the containers of a command that was ended, which would otherwise reach into the next run.
+    pub(super) async fn end_one_off_containers(&self) -> Result<(), ProjectError> {
+        Ok(self.project.containers().kill_all(|container| container.is_one_off).await?)
     }
 
     /// Waits for the health of all services. Returns why that does not come.
-    pub(super) async fn health_problem(&self, limit: Duration) -> Result<Option<String>, ProjectError> {
+    pub(super) async fn health_problem(&self) -> Result<Option<String>, ProjectError> {
+        let limit = self.recovery_limit();
         match self.project.wait_healthy(limit).await {
             Err(ProjectError::Failed { problem, .. }) => Ok(Some(problem)),
             Err(ProjectError::Timeout { awaited, .. }) => {
@@ -129,10 +166,14 @@ impl Stack {
         }
         Ok(tasks)
     }
-}
 
-/// Ends a count, and returns the links that have carried data.
-pub(super) async fn used_links(counter: &Outage) -> Result<BTreeSet<ServicePair>, ProjectError> {
-    counter.heal().await?;
-    Ok(counter.counted().await?.links.into_iter().map(|link| [link.client, link.server]).collect())
+    /// The services of those `tasks` that have ended.
+    pub(super) async fn lost_tasks(
+        &self,
+        tasks: &BTreeMap<String, String>,
+    ) -> Result<BTreeSet<String>, ProjectError> {
+        let survivors = self.running_tasks().await?;
+        let lost = tasks.iter().filter(|(task, _)| !survivors.contains_key(*task));
+        Ok(lost.map(|(_, service)| service.clone()).collect())
+    }
 }

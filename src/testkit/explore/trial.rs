@@ -1,144 +1,157 @@
-//! Runs one trial: an attempt, and for what that shows a second attempt and a control run.
+//! Runs one trial: an attempt, and for what that shows a control run and a second attempt.
+//!
+//! Those two begin at the checkpoint, so a finding cannot come from an earlier trial.
 
-use std::time::Duration;
+use std::cell::RefCell;
 
 use mesita_project::containers::LogRange;
 
-use super::ExploreOptions;
-use super::core::baseline::Run;
-use super::core::judge::{Finding, Observation, control_length, has_recovered, judge, transient_failure};
-use super::core::plan::Trial;
-use super::core::results::{Exploration, TrialResult, Validity};
-use super::core::timeline::{Timeline, TimelineEntry};
+use super::attempt::{Attempt, TrialRunner};
+use super::core::judge::{Finding, FindingKind, Observation, is_slowed, judge, transient_failure, validity};
+use super::core::results::{Exploration, TrialResult, Validity, first_line};
+use super::core::run::Run;
+use super::core::timeline::{EntryKind, Timeline};
+use super::core::trial::{Effect, Trial};
+use super::fault::DELAY;
 use super::run::{RunMode, run};
-use super::stack::{Stack, used_links};
-use crate::{Checkpoint, ProjectError};
+use crate::ProjectError;
 
-/// Pause before a failed command or invariant gets another try after the heal.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Lines at the end of a container's log that are read.
 const MAX_READ_LINES: usize = 10_000;
 
-pub(super) struct TrialRunner<'a> {
-    pub(super) stack: &'a Stack,
-    pub(super) checkpoint: Checkpoint,
-    pub(super) options: &'a ExploreOptions,
-}
-
 impl TrialRunner<'_> {
     /// Returns the result, and the run of the first attempt unless there was an error.
-    pub(super) async fn run(&self, trial: &Trial, earlier: &Exploration) -> (TrialResult, Option<Run>) {
+    pub(super) async fn run(
+        &mut self,
+        trial: &Trial,
+        found: &RefCell<Exploration>,
+    ) -> (TrialResult, Option<Run>) {
         let mut reproduce = self.options.invocation.clone();
         let end_of_flags = reproduce.len().saturating_sub(self.options.command.len() + 1);
         reproduce.splice(end_of_flags..end_of_flags, ["--only".to_owned(), trial.name()]);
-        let (packets, findings, notes, timeline) = Default::default();
-        let (trial, validity) = (trial.clone(), Validity::Error);
-        let mut result = TrialResult { trial, packets, validity, findings, notes, reproduce, timeline };
-        let run =
-            self.attempt(&mut result, earlier).await.map_err(|error| result.notes.push(error.to_string()));
-        (result, run.ok())
+        let mut result = TrialResult::new(trial.clone(), reproduce);
+        match Box::pin(self.fill_in(&mut result, found)).await {
+            Ok(run) => (result, Some(run)),
+            Err(error) => {
+                result.notes.push(error.to_string());
+                (result, None)
+            }
+        }
     }
 
-    async fn attempt(&self, result: &mut TrialResult, earlier: &Exploration) -> Result<Run, ProjectError> {
-        let (baseline, trial) = (&self.stack.baseline, &result.trial);
-        let first = Box::pin(self.observe(RunMode::Faulty(trial))).await?;
-        let mut findings = judge(baseline, trial, &first);
-        let mut dismiss = |findings: &mut Vec<Finding>, reason: &str, applies: &dyn Fn(&str) -> bool| {
-            let dismissed = findings.extract_if(.., |one| applies(&one.id));
-            result.notes.extend(dismissed.map(|one| format!("{} ({reason})", one.text)));
-        };
-        dismiss(&mut findings, "as in an earlier trial", &|id| {
-            earlier.findings().any(|(_, known)| known.id == id)
-        });
-        let is_suspect = !findings.is_empty();
+    /// After an error, `result` keeps what was seen until then.
+    async fn fill_in(
+        &mut self,
+        result: &mut TrialResult,
+        found: &RefCell<Exploration>,
+    ) -> Result<Run, ProjectError> {
+        let trial = &result.trial.clone();
+        let mut first = Observation::default();
+        let observed = self.first_attempt(trial, &mut first).await;
+        result.packets = first.run.packets;
+        for finding in judge(&self.stack.baseline, trial, &first) {
+            let earlier = found.borrow();
+            if earlier.findings().any(|(_, known)| known.id == finding.id) {
+                result.notes.push(format!("{} (as in an earlier trial)", first_line(&finding.text)));
+                result.repeated.push(finding.id);
+            } else if earlier.has_confirmed(trial, &finding) && !self.is_doubtful(trial, &finding) {
+                result.findings.push(finding);
+            } else {
+                result.unconfirmed.push(finding);
+            }
+        }
+        let mut timeline = Timeline::new(&self.stack.baseline, trial, &first);
+        let is_new = !result.findings.is_empty() || !result.unconfirmed.is_empty();
+        let logged = if is_new { self.add_logs(&mut timeline).await } else { Ok(()) };
+        if is_new {
+            result.timeline = timeline.into_entries();
+        }
+        observed.and(logged)?;
+
+        self.dismiss_needs(result).await?;
+        let is_suspect = !result.unconfirmed.is_empty();
         if is_suspect {
-            result.timeline = self.timeline(trial, &first).await?;
-            let again = judge(baseline, trial, &Box::pin(self.observe(RunMode::Faulty(trial))).await?);
-            dismiss(&mut findings, "only once in two attempts", &|id| again.iter().all(|one| one.id != id));
+            self.confirm(result, &first.run).await?;
         }
-        if !findings.is_empty() {
-            let mode = control_length(&first.run).map_or(RunMode::Plain, RunMode::Stopped);
-            let control = judge(baseline, trial, &Box::pin(self.observe(mode)).await?);
-            dismiss(&mut findings, "also without the fault", &|id| control.iter().any(|one| one.id == id));
-        }
-        result.notes.extend(transient_failure(baseline, &first));
-        result.validity = match first.run.fault_time.is_some() && first.run.packets != Some(0) {
-            false => Validity::HitNothing,
-            true if is_suspect && findings.is_empty() => Validity::Inconclusive,
-            true => Validity::Valid,
+        result.notes.extend(transient_failure(&self.stack.baseline, &first));
+        result.validity = match validity(&self.stack.baseline, trial, &first.run) {
+            Validity::HitNothing => Validity::HitNothing,
+            _ if !result.findings.is_empty() || !result.repeated.is_empty() => Validity::Valid,
+            Validity::Valid if is_suspect => Validity::Inconclusive,
+            other => other,
         };
-        (result.findings, result.packets) = (findings, first.run.packets);
         Ok(first.run)
     }
 
-    /// Runs the command from the checkpoint, and then sees whether the project has recovered.
-    async fn observe(&self, mode: RunMode<'_>) -> Result<Observation, ProjectError> {
-        let (stack, command) = (self.stack, &self.options.command);
-        stack.reset(&self.checkpoint).await?;
-        stack.prepare_run().await?;
-        let mut tasks = stack.running_tasks().await?;
-        tasks.retain(|_, service| stack.baseline.services.contains(service));
-        if let RunMode::Faulty(trial) = mode {
-            tasks.retain(|_, service| trial.services != [&**service]);
+    async fn first_attempt(&mut self, trial: &Trial, seen: &mut Observation) -> Result<(), ProjectError> {
+        let is_worn = self.observe(trial, Attempt::WithFault, seen).await?;
+        // An earlier trial may have ended the work that uses this link, without an effect on the command.
+        if is_worn && trial.at.is_none() && seen.run.packets == Some(0) {
+            self.require_reset();
+            *seen = Observation::default();
+            self.observe(trial, Attempt::WithFault, seen).await?;
         }
-        let mut seen = Observation {
-            run: run(stack, command, mode, stack.command_limit()).await?,
-            ..Observation::default()
-        };
-        seen.unhealthy = stack.health_problem(stack.recovery_limit()).await?;
-        if seen.unhealthy.is_none() {
-            Box::pin(self.check_recovery(&mut seen)).await?;
-        }
-        let survivors = stack.running_tasks().await?;
-        seen.crashed.extend(
-            tasks.into_iter().filter(|(task, _)| !survivors.contains_key(task)).map(|(_, service)| service),
-        );
-        Ok(seen)
-    }
-
-    async fn check_recovery(&self, seen: &mut Observation) -> Result<(), ProjectError> {
-        let (stack, command) = (self.stack, &self.options.command);
-        stack.wait_for_ports().await;
-        // This comes first, because another run of the command could mend the data.
-        if let Some(invariant) = &self.options.invariant {
-            let limit = stack.limit_for(stack.baseline.invariant_time);
-            seen.invariant = Some(self.retry(invariant, limit, &|run| run.code == Some(0)).await?);
-        }
-        let mut rerun = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
-        seen.late_failure = rerun.exchanges.iter().find(|one| one.has_failed()).cloned();
-        // A pool may have to drop its broken connections first.
-        if !has_recovered(&stack.baseline, &rerun) {
-            let counter = stack.count("@all", "@all").await?;
-            rerun = self
-                .retry(command, stack.command_limit(), &|run| has_recovered(&stack.baseline, run))
-                .await?;
-            seen.live_links = used_links(&counter).await?;
-            // A service may end only when it next uses a broken connection.
-            seen.unhealthy = stack.health_problem(stack.recovery_limit()).await?;
-        }
-        seen.rerun = Some(rerun);
         Ok(())
     }
 
-    /// Runs a command until it is good, or until the time for a request is over.
-    async fn retry(
-        &self,
-        words: &[String],
-        limit: Duration,
-        is_good: &dyn Fn(&Run) -> bool,
-    ) -> Result<Run, ProjectError> {
-        let deadline = self.stack.now().after(self.options.patience);
-        loop {
-            let run = run(self.stack, words, RunMode::Plain, limit).await?;
-            if is_good(&run) || self.stack.now() > deadline {
-                return Ok(run);
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+    /// Whether a route has failed that may need the broken link after all.
+    fn is_doubtful(&self, trial: &Trial, finding: &Finding) -> bool {
+        let route = self.stack.baseline.route_named(&finding.subject);
+        finding.kind == FindingKind::Collateral && route.is_some_and(|route| trial.may_break(route))
     }
 
-    async fn timeline(&self, trial: &Trial, seen: &Observation) -> Result<Vec<TimelineEntry>, ProjectError> {
-        let mut timeline = Timeline::new(trial, seen, self.options.patience);
+    /// Finds out whether such routes do: a delay of the link slows down exactly the requests that wait for it.
+    async fn dismiss_needs(&mut self, result: &mut TrialResult) -> Result<(), ProjectError> {
+        let trial = &result.trial;
+        let doubtful = result.unconfirmed.iter().filter(|finding| self.is_doubtful(trial, finding));
+        for name in Vec::from_iter(doubtful.map(|finding| finding.subject.clone())) {
+            let Some(index) = self.stack.baseline.routes.iter().position(|route| route.name == name) else {
+                continue;
+            };
+            let mut links = self.stack.baseline.routes[index].possible_links.clone();
+            links.retain(|link| trial.affects(link));
+            for link in links {
+                // A full cache would hide the need.
+                self.prepare(true).await?;
+                let probe = Trial { at: Some(name.clone()), ..Trial::new(Effect::Delay, &link) };
+                let mode = RunMode::Faulty { trial: &probe, earlier: None };
+                let delayed =
+                    run(&self.stack, &self.options.command, mode, self.stack.command_limit()).await?;
+                let is_needed = is_slowed(&self.stack.baseline, &name, &delayed, DELAY);
+                let route = &mut self.stack.baseline.routes[index];
+                route.possible_links.remove(&link);
+                if is_needed {
+                    route.links.insert(link);
+                    result
+                        .unconfirmed
+                        .retain(|one| one.kind != FindingKind::Collateral || one.subject != name);
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes findings of what a control run from the checkpoint does not show, and a second attempt does.
+    async fn confirm(&mut self, result: &mut TrialResult, first: &Run) -> Result<(), ProjectError> {
+        let trial = &result.trial.clone();
+        self.require_reset();
+        let mut control = Observation::default();
+        self.observe(trial, Attempt::Control(first), &mut control).await?;
+        let without_fault = judge(&self.stack.baseline, trial, &control);
+        dismiss(result, "also without the fault", |id| without_fault.iter().any(|one| one.id == id));
+        if result.unconfirmed.is_empty() {
+            return Ok(());
+        }
+        let mut second = Observation::default();
+        self.observe(trial, Attempt::WithFault, &mut second).await?;
+        let again = judge(&self.stack.baseline, trial, &second);
+        dismiss(result, "only once in two attempts", |id| again.iter().all(|one| one.id != id));
+        result.findings.append(&mut result.unconfirmed);
+        Ok(())
+    }
+
+    async fn add_logs(&self, timeline: &mut Timeline) -> Result<(), ProjectError> {
         for service in self.stack.project.services() {
             let lines =
                 match service.lines(LogRange { tail: Some(MAX_READ_LINES), ..LogRange::default() }).await {
@@ -147,8 +160,14 @@ impl TrialRunner<'_> {
                     lines => lines?.into_iter().filter_map(|line| Some((line.time?, line.text))),
                 };
             let text = |bytes: &[u8]| format!("{:.500}", String::from_utf8_lossy(bytes));
-            timeline.add(service.name(), lines.map(|(time, bytes)| (time, "log", text(&bytes))));
+            timeline.add(service.name(), lines.map(|(time, bytes)| (time, EntryKind::Log, text(&bytes))));
         }
-        Ok(timeline.into_entries())
+        Ok(())
     }
+}
+
+/// Turns the unconfirmed findings with some ids into notes.
+fn dismiss(result: &mut TrialResult, reason: &str, applies: impl Fn(&str) -> bool) {
+    let dismissed = result.unconfirmed.extract_if(.., |one| applies(&one.id));
+    result.notes.extend(dismissed.map(|one| format!("{} ({reason})", first_line(&one.text))));
 }

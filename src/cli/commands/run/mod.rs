@@ -148,7 +148,9 @@ async fn run_service(arguments: &Run, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     let options = arguments.options()?;
     let (name, command) = (arguments.service().unwrap_or_default(), arguments.words());
-    if let Some(definitions) = Definitions::of_service(name, !arguments.no_deps)? {
+    // The copy of a test runs the dependencies already, unless the test has stopped them.
+    let is_of_test = std::env::var("COMPOSE_PROJECT_NAME").is_ok_and(|name| mesita_testkit::is_copy(&name));
+    if let Some(definitions) = Definitions::of_service(name, !arguments.no_deps && !is_of_test)? {
         return Box::pin(run_from_file(definitions, &options, arguments, global)).await;
     }
     arguments.changes.refuse()?;

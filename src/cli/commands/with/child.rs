@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_os::ended::exit_code;
-use mesita_testkit::{Project, address_variable};
+use mesita_testkit::{COPY_VARIABLE, Project, address_variable};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
@@ -42,7 +42,10 @@ pub(super) fn variables(node: &Node, project: Option<&Project>, line: &Value) ->
         ("MESITA_DNS".to_owned(), addresses.dns.map(|address| address.to_string()).unwrap_or_default()),
         ("MESITA_READY".to_owned(), line.to_string()),
     ];
-    variables.extend(project.map(|project| ("COMPOSE_PROJECT_NAME".to_owned(), project.name().to_owned())));
+    if let Some(project) = project {
+        let names = ["COMPOSE_PROJECT_NAME", COPY_VARIABLE];
+        variables.extend(names.map(|variable| (variable.to_owned(), project.name().to_owned())));
+    }
     let services = project.into_iter().flat_map(Project::services);
     for service in services.chain(project.into_iter().flat_map(Project::replica_sets)) {
         let variable = |port: u16| {

@@ -1,27 +1,16 @@
 //! The report as one HTML file without scripts.
 
-use std::collections::BTreeMap;
-
 use mesita_client::escape::plain;
 
-use super::results::{Exploration, TrialResult, Validity};
-use super::timeline::TimelineEntry;
+use super::causes::Cause;
+use super::graph::{BOX_HEIGHT, LinkPath, Point, lay_out};
+use super::judge::Finding;
+use super::results::{Exploration, TrialResult, Verdict};
+use super::run::is_outside;
+use super::timeline::{TimelineEntry, TimelinePart, fold};
 
 /// Everything before the content.
 const HEAD: &str = include_str!("head.html");
-/// The distance between the rows of the graph, in pixels.
-const ROW_HEIGHT: usize = 56;
-/// The room for links between two columns, in pixels.
-const COLUMN_GAP: usize = 120;
-
-/// The colour of a trial, a link or a service, from the best.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Grade {
-    Untested,
-    Passed,
-    Accepted,
-    Failed,
-}
 
 /// Text for HTML and XML, also within quotes. XML allows no control characters.
 pub(super) fn escaped(text: &str) -> String {
@@ -29,18 +18,14 @@ pub(super) fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-fn grade(result: &TrialResult) -> Grade {
-    let of_findings =
-        result.findings.iter().map(|one| if one.is_accepted { Grade::Accepted } else { Grade::Failed });
-    of_findings.max().unwrap_or(if result.validity == Validity::Valid {
-        Grade::Passed
-    } else {
-        Grade::Untested
-    })
-}
-
-fn row(class: &str, cells: [&str; 3]) -> String {
-    format!("<tr class={class}><td>{}\n", cells.map(escaped).join("<td>"))
+/// The first line of a text, which opens to show the others.
+fn folded(text: &str) -> String {
+    match text.trim_end().split_once('\n') {
+        Some((first, rest)) => {
+            format!("<details><summary>{}</summary><pre>{}</pre></details>", escaped(first), escaped(rest))
+        }
+        None => escaped(text.trim_end()),
+    }
 }
 
 pub(super) fn page(exploration: &Exploration) -> String {
@@ -49,75 +34,150 @@ pub(super) fn page(exploration: &Exploration) -> String {
         "{HEAD}<title>How {project} fails</title><h1>How {project} fails</h1><p>{summary}.</p>{}",
         graph(exploration)
     );
-    for ((result, finding), number) in exploration.findings().zip(1..) {
-        let (trial, test) =
-            (&result.trial, format!("import subprocess\n\n{}", result.pytest(finding, number)));
-        let [place, effect, text, id, line, test] =
-            [&trial.place(), &trial.effect_name(), &finding.text, &finding.id, &result.shell_line(), &test]
-                .map(|text| escaped(text));
-        let entry = |TimelineEntry { ms, kind, source, text }: &TimelineEntry| {
-            row(kind, [&format!("{ms:+} ms"), source, text])
-        };
-        let timeline = String::from_iter(result.timeline.iter().map(entry));
-        let class = if finding.is_accepted { Grade::Accepted } else { Grade::Failed };
-        page += &format!(
-            "<details class={class:?}><summary><b>{place}</b> <i>{effect}</i> {text}</summary>\
-             <p>This happened twice with the fault, and not without it.</p><table class=timeline>{timeline}</table>\
-             <h3>Reproduce it</h3><pre>{line}</pre><pre>{test}</pre>\
-             <h3>Accept it</h3><p>Add this line to the file of <code>--accepted</code>:</p><pre>{id}</pre></details>\n"
-        );
+    for (cause, number) in exploration.causes().iter().zip(1..) {
+        page += &entry(cause, number);
     }
-    page += "<h2>All trials</h2><table><tr><th>Fault<th>Packets hit<th>Result\n";
+    let blind_spots = exploration.blind_spots();
+    if !blind_spots.is_empty() {
+        page += "<h2>Not judged</h2><ul>";
+        page.extend(blind_spots.iter().map(|line| format!("<li>{}\n", escaped(line))));
+        page += "</ul>";
+    }
+    page +=
+        "<details class=trials><summary>All trials</summary><table><tr><th>Fault<th>Packets hit<th>Result\n";
     for result in &exploration.trials {
-        let packets = result.packets.map(|count| count.to_string()).unwrap_or_default();
-        page += &row(&format!("{:?}", grade(result)), [&result.trial.name(), &packets, &result.summary()]);
+        page += &trial_row(exploration.verdict(result), result);
     }
-    page.extend(exploration.not_tried.iter().map(|name| row("Untested", [name, "", "not tried"])));
-    page + "</table>\n"
+    for trial in &exploration.not_tried {
+        page += &format!("<tr class=NotJudged><td>{}<td><td>not tried\n", escaped(&trial.name()));
+    }
+    page + "</table></details>\n"
 }
 
-/// The services in columns, with clients left of their servers. In a cycle, one link leads back.
-fn graph(Exploration { services, links, trials, .. }: &Exploration) -> String {
-    let box_width = services.iter().map(String::len).max().unwrap_or(0) * 9 + 32;
-    let (mut left, mut corners, mut x) = (Vec::from_iter(services), BTreeMap::new(), 2);
-    while !left.is_empty() {
-        let is_next = |name: &&String| {
-            !links
-                .iter()
-                .any(|[client, server]| server == *name && client != server && left.contains(&client))
-        };
-        let column = Vec::from_iter(left.iter().copied().filter(is_next));
-        let column = if column.is_empty() { vec![left[0]] } else { column };
-        // Every other column is lower, so that a link that skips a column passes between its boxes.
-        let top = 2 + x / (box_width + COLUMN_GAP) % 2 * ROW_HEIGHT / 2;
-        corners.extend(column.iter().zip(0..).map(|(name, row)| (*name, (x, top + row * ROW_HEIGHT))));
-        left.retain(|name| !column.contains(name));
-        x += box_width + COLUMN_GAP;
+fn trial_row(verdict: Verdict, result: &TrialResult) -> String {
+    let packets = result.packets.map(|count| count.to_string()).unwrap_or_default();
+    let mut text = result.summary();
+    for (_, details) in result.notes.iter().filter_map(|note| note.split_once('\n')) {
+        text += &format!("\n{details}");
     }
-    let worst = |place: &[String]| {
-        trials.iter().filter(|one| one.trial.services == place).map(grade).max().unwrap_or(Grade::Untested)
-    };
-    let (width, height) =
-        (x.saturating_sub(COLUMN_GAP) + 2, corners.values().map(|(_, y)| y + 36).max().unwrap_or(0));
-    let mut svg = format!(
-        "<figure><svg role=img aria-label='Services and links' width={width} viewBox='0 0 {width} {height}'>"
+    let mut row = format!(
+        "<tr class={verdict:?}><td>{}<td>{packets}<td>{}",
+        escaped(&result.trial.name()),
+        folded(&text)
     );
-    for link in links {
-        let [Some((x1, y1)), Some((x2, y2))] = link.each_ref().map(|name| corners.get(name)) else {
-            continue;
+    if let Some(finding) = result.unconfirmed.first() {
+        row += &format!("<details><summary>Timeline</summary>{}</details>", timeline(result, finding));
+    }
+    row + "\n"
+}
+
+/// The findings of one cause.
+fn entry(cause: &Cause<'_>, number: usize) -> String {
+    let (result, finding) = cause.main();
+    let verdict = if finding.is_accepted { Verdict::Accepted } else { Verdict::Finding };
+    let others = Vec::from_iter(cause.others());
+    let more =
+        if others.is_empty() { String::new() } else { format!(" <small>and {} more</small>", others.len()) };
+    let mut html = format!(
+        "<details class='cause {verdict:?}'><summary><b>{}</b> <i>{}</i> {}{more}</summary>{}",
+        escaped(&result.trial.place()),
+        result.trial.effect_name(),
+        escaped(super::results::first_line(&finding.text)),
+        timeline(result, finding)
+    );
+    if !others.is_empty() {
+        html += "<h3>Probably with the same cause</h3>";
+    }
+    let mut ids = vec![finding.id.as_str()];
+    for (other, finding) in others {
+        let [name, text] = [&other.trial.name(), &finding.text].map(|text| escaped(text));
+        html += &format!("<details><summary>{name}: {text}</summary>{}</details>", timeline(other, finding));
+        ids.push(&finding.id);
+    }
+    let test = format!("import subprocess\n\n{}", result.pytest(finding, number));
+    let [line, test, ids] = [result.shell_line(), test, ids.join("\n")].map(|text| escaped(&text));
+    html + &format!(
+        "<h3>Reproduce it</h3><pre>{line}</pre><details><summary>As a test</summary><pre>{test}</pre></details>\
+         <h3>Accept it</h3><p>Add this to the file of <code>--accepted</code>:</p><pre>{ids}</pre></details>\n"
+    )
+}
+
+fn timeline(result: &TrialResult, finding: &Finding) -> String {
+    let row = |entry: &TimelineEntry| {
+        let TimelineEntry { ms, kind, source, text } = entry;
+        format!(
+            "<div class={}><span>{ms:+} ms</span><span>{}</span><div>{}</div></div>\n",
+            kind.name(),
+            escaped(source),
+            folded(text)
+        )
+    };
+    let mut html = "<div class=timeline>".to_owned();
+    for part in fold(&result.timeline, finding) {
+        match part {
+            TimelinePart::Shown(entry) => html += &row(entry),
+            TimelinePart::Folded(entries) => {
+                let rows = String::from_iter(entries.iter().map(|entry| row(entry)));
+                html +=
+                    &format!("<details class=fold><summary>{} more</summary>{rows}</details>", entries.len());
+            }
+        }
+    }
+    html + "</div>"
+}
+
+fn graph(exploration: &Exploration) -> String {
+    let layout = lay_out(&exploration.services, &exploration.links);
+    // The margin has room for the outlines.
+    let width = layout.width + 4;
+    let mut svg = format!(
+        "<figure><svg role=img aria-label='Services and links' width={width} viewBox='-2 0 {width} {}'>",
+        layout.height
+    );
+    let mut paths =
+        Vec::from_iter(layout.paths.iter().map(|path| (exploration.verdict_of_place(path.link), path)));
+    // The worst links are drawn last, so that no other one covers them.
+    paths.sort_by_key(|(verdict, _)| *verdict);
+    for (verdict, path) in paths {
+        let title = escaped(&path.link.join(" → "));
+        svg += &format!("<path class={verdict:?} d='{}'><title>{title}</title></path>", outline(path));
+    }
+    for (name, Point { x, y }) in &layout.boxes {
+        let class = if is_outside(name) {
+            "Outside".to_owned()
+        } else {
+            let among_replicas = [(*name).clone(), (*name).clone()];
+            let mut verdict = exploration.verdict_of_place(std::slice::from_ref(name));
+            if exploration.links.contains(&among_replicas) {
+                verdict = verdict.max(exploration.verdict_of_place(&among_replicas));
+            }
+            format!("{verdict:?}")
         };
-        let (class, x1, y1, y2, bend) =
-            (worst(link), x1 + box_width, y1 + 16, y2 + 16, x2.saturating_sub(COLUMN_GAP / 2));
         svg += &format!(
-            "<path class={class:?} d='M{x1} {y1}C{bend} {y1} {bend} {y2} {x2} {y2}m-9 -5l8 5l-8 5'/>"
+            "<g class={class} transform='translate({x} {})'><rect width={} height={BOX_HEIGHT} rx=6 />\
+             <text x={} y=21>{}</text></g>",
+            y - BOX_HEIGHT / 2,
+            layout.box_width,
+            layout.box_width / 2,
+            escaped(name)
         );
     }
-    for (name, (x, y)) in corners {
-        let (class, name, middle) = (worst(std::slice::from_ref(name)), escaped(name), box_width / 2);
-        svg += &format!(
-            "<g class={class:?} transform='translate({x} {y})'><rect width={box_width} height=32 rx=6 /><text x={middle} y=21>{name}</text></g>"
-        );
+    svg + "</svg><figcaption>A link shows its faults, and a box its crash: <span class=Finding>finding</span> \
+           <span class=Accepted>accepted</span> <span class=NoFinding>no finding</span> \
+           <span class=NotJudged>not judged</span></figcaption></figure>\n"
+}
+
+/// The data of an SVG path: curves between the columns, straight lines through them, and an arrow at the server.
+fn outline(path: &LinkPath<'_>) -> String {
+    let mut data = String::new();
+    for pair in path.points.chunks_exact(2) {
+        let [from, to] = [pair[0], pair[1]];
+        let step = if data.is_empty() { 'M' } else { 'L' };
+        let bend = from.x.midpoint(to.x);
+        data += &format!("{step}{} {}C{bend} {} {bend} {} {} {}", from.x, from.y, from.y, to.y, to.x, to.y);
     }
-    svg + "</svg><figcaption>A link shows its faults, and a box its crash: <span class=Failed>new finding</span> \
-           <span class=Accepted>accepted</span> <span class=Passed>no finding</span> <span class=Untested>no result</span></figcaption></figure>\n"
+    match path.points.first().filter(|_| path.is_reversed) {
+        Some(Point { x, y }) => data + &format!("M{x} {y}m9 -5l-8 5l8 5"),
+        None => data + "m-9 -5l8 5l-8 5",
+    }
 }

@@ -1,4 +1,7 @@
-//! Recognises HTTP/1 in the bytes of a connection, and the addresses of a project in the words of a command.
+//! Recognises HTTP/1 in the bytes of a connection.
+
+/// After this status, the connection speaks another protocol.
+pub(crate) const SWITCHING_PROTOCOLS: u16 = 101;
 
 /// The method and the target, if these bytes begin a request.
 pub(crate) fn request_line(bytes: &[u8]) -> Option<(&str, &str)> {
@@ -21,26 +24,11 @@ impl StatusReader {
         loop {
             let digits = self.0.get("HTTP/1.1 ".len().."HTTP/1.1 200".len())?;
             let status = String::from_utf8_lossy(digits).parse().unwrap_or(0);
-            // After 101, the connection speaks another protocol.
-            if status / 100 != 1 || status == 101 {
+            if status / 100 != 1 || status == SWITCHING_PROTOCOLS {
                 self.0.clear();
                 return Some(status);
             }
             self.0.drain(..self.0.windows(4).position(|window| window == b"\r\n\r\n")? + 4);
         }
     }
-}
-
-/// Replaces a port of this machine in the addresses that a text has.
-pub(crate) fn replace_port(text: &str, old: u16, new: u16) -> String {
-    ["localhost", "127.0.0.1"].iter().fold(text.to_owned(), |text, host| {
-        let address = format!("{host}:{old}");
-        let port_before =
-            |rest: &str| if rest.starts_with(|next: char| next.is_ascii_digit()) { old } else { new };
-        let joined = text
-            .split(&address)
-            .map(str::to_owned)
-            .reduce(|done, rest| format!("{done}{host}:{}{rest}", port_before(&rest)));
-        joined.unwrap_or_default()
-    })
 }

@@ -1,13 +1,24 @@
-//! The decisions of an exploration, without clock or I/O: what is usual (`baseline`), what to try (`plan`), what counts as a
-//! finding (`judge`), and how it is shown (`results`, `timeline`, `report_files`, `html`).
+//! The decisions of an exploration, without clock or I/O.
+//!
+//! - What happened: `run`, `traffic`. What is usual: `baseline`.
+//! - What to try, and in which order: `trial`, `plan`. When a fault ends: `healing`.
+//! - What counts as a finding: `judge`. Which findings belong together: `causes`.
+//! - How that is shown: `results`, `timeline`, `report_files`, `html`, `graph`.
 
 pub(super) mod baseline;
+pub(super) mod causes;
+pub(super) mod command_line;
+mod graph;
+pub(super) mod healing;
 mod html;
 pub(super) mod http;
 pub(super) mod judge;
 pub(super) mod plan;
 mod report_files;
 pub(super) mod results;
+pub(super) mod run;
 #[cfg(test)]
 mod tests;
 pub(super) mod timeline;
+pub(super) mod traffic;
+pub(super) mod trial;

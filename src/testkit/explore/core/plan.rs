@@ -1,160 +1,231 @@
-//! Which faults are tried, in which order, and when each begins and ends.
+//! Which faults are tried, and in which order.
+//!
+//! Each kind of fault has a list, the likeliest first. The lists are interleaved, so that a short budget gets some of each.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mesita_base::time::Timestamp;
-use serde::Serialize;
+use super::baseline::{Baseline, Route};
+use super::judge::{Finding, FindingKind};
+use super::run::{Exchange, Run, ServicePair};
+use super::trial::{Effect, Trial};
 
-use super::baseline::{Baseline, Exchange, Route, Run, ServicePair};
-
-/// The shortest time of a fault, so that it also reaches the work that a request leaves to others.
-const MIN_FAULT_TIME: Duration = Duration::from_secs(1);
-/// How much longer than usual a command may repeat its requests, before it counts as waiting for the heal.
-const STALL_TIME: Duration = Duration::from_secs(2);
-
-/// The kinds of faults, from the one that finds most.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum Effect {
-    Hang,
-    Reset,
-    Crash,
-    Delay,
-}
-
-/// One fault, and its beginning.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Trial {
-    pub(crate) effect: Effect,
-    /// The client and the server of a link, or the service that crashes.
-    pub(crate) services: Vec<String>,
-    /// The route before whose first request the fault begins. Without one, it begins before the command.
-    pub(crate) at: Option<String>,
-}
+/// The distance in rank between two hangs, or two resets.
+const FREQUENT_STEP: usize = 2;
+/// The same for crashes and delays, which find less.
+const RARE_STEP: usize = 6;
+/// Added to the rank of a trial that waits until each fault has had its first.
+const DEFERRED: usize = 1_000_000;
+/// The status with which a proxy gives up on a server that may still be waiting.
+const GATEWAY_TIMEOUT: u16 = 504;
 
 /// The trials that are still to run.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// Each with its rank. The lowest runs first.
-    pub(crate) queue: Vec<(u32, Trial)>,
+    /// Each with its rank, in the order of those.
+    queue: Vec<(usize, Trial)>,
+    /// The rank of the trial that was taken last.
+    rank: usize,
     /// The routes that were requested under each fault.
     covered: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl Trial {
-    /// Such as `hang`.
-    #[must_use]
-    pub fn effect_name(&self) -> String {
-        format!("{:?}", self.effect).to_lowercase()
-    }
-
-    /// Such as `web → db`.
-    #[must_use]
-    pub fn place(&self) -> String {
-        self.services.join(" → ")
-    }
-
-    /// Such as `hang web db`.
-    pub(crate) fn fault_name(&self) -> String {
-        format!("{} {}", self.effect_name(), self.services.join(" "))
-    }
-
-    /// Such as `hang web db at POST web/notes`.
-    pub(crate) fn name(&self) -> String {
-        self.at.iter().fold(self.fault_name(), |name, route| format!("{name} at {route}"))
-    }
-
-    /// Whether the fault may take away something that a route needs.
-    pub(crate) fn breaks(&self, baseline: &Baseline, route: &Route) -> bool {
-        match &self.services[..] {
-            services if services.iter().any(|name| baseline.replicas.get(name) == Some(&true)) => true,
-            // A service without clients may have some through a Unix socket.
-            [service] => route.needs(service) || baseline.links.iter().all(|[_, server]| server != service),
-            services => route.links.iter().any(|link| link == services),
-        }
-    }
+    /// The faults that have a trial with load.
+    loaded: BTreeSet<String>,
+    /// The trials that have broken the invariant, each with the route whose request failed.
+    broken_writes: Vec<(Trial, String)>,
+    /// The links that the cluster cannot break.
+    pub(crate) impossible: Vec<ServicePair>,
 }
 
 impl Plan {
-    /// Each fault, from the start of the command. Among those of one kind, faults that requests depend on come first.
+    /// Each fault, from the start of the command.
     pub(crate) fn new(baseline: &Baseline) -> Self {
-        let effects = [Effect::Hang, Effect::Reset, Effect::Delay];
         // Clients reach a service with a primary by its own name, so the cluster refuses faults between them and one replica.
-        let is_possible = |link: &&ServicePair| {
-            !matches!(
-                link.each_ref().map(|name| baseline.replicas.get(name)),
-                [Some(true), None] | [None, Some(true)]
-            )
-        };
-        let of_links = baseline
-            .links
-            .iter()
-            .filter(is_possible)
-            .flat_map(|link| effects.map(|effect| (effect, link.to_vec())));
-        let crashes = baseline.services.iter().map(|service| (Effect::Crash, vec![service.clone()]));
-        let trials = of_links.chain(crashes).map(|(effect, services)| Trial { effect, services, at: None });
-        let mut queue = Vec::from_iter(trials.map(|trial| (trial.effect as u32, trial)));
-        queue.sort_by_key(|(rank, trial)| {
-            (*rank, !baseline.routes.iter().any(|route| trial.breaks(baseline, route)))
+        let (mut links, impossible): (Vec<_>, Vec<_>) = baseline.links.iter().cloned().partition(|link| {
+            let ends = link.each_ref().map(|name| baseline.replicas.get(name));
+            !matches!(ends, [Some(true), None] | [None, Some(true)])
         });
-        Self { queue, ..Self::default() }
+        let mut plan = Self { impossible, ..Self::default() };
+        let routes_of = |link: &ServicePair| {
+            Vec::from_iter(baseline.routes.iter().filter(|route| route.links.contains(link)))
+        };
+        // A missing timeout shows in the routes that need a link, and a worker's link counts as one and a half of those. If all
+        // routes need a link, none can show that it fails without need.
+        links.sort_by_key(|link| {
+            let routes = routes_of(link).len();
+            let halves = if baseline.is_worker(&link[0]) { 3 } else { 2 * routes };
+            (routes > 1 && routes == baseline.routes.len(), Reverse(halves))
+        });
+        plan.interleave(Effect::Hang, &links, 0, FREQUENT_STEP);
+        // Workers rarely handle errors, and a write can be left half done.
+        links.sort_by_key(|link| {
+            let is_written = routes_of(link).iter().any(|route| !route.is_safe);
+            (!baseline.is_worker(&link[0]), !is_written)
+        });
+        plan.interleave(Effect::Reset, &links, 1, FREQUENT_STEP);
+        let mut services = Vec::from_iter(baseline.services.iter().map(|name| [name.clone()]));
+        services.sort_by_key(|[name]| Reverse(links.iter().filter(|[_, server]| server == name).count()));
+        plan.interleave(Effect::Crash, &services, 3, RARE_STEP);
+        // A delay adds up over the round trips of a request.
+        links.sort_by_key(|link| Reverse(baseline.packets_per_request.get(link)));
+        plan.interleave(Effect::Delay, &links, 5, RARE_STEP);
+        plan
     }
 
-    /// The trial with this name, at any route.
-    pub(crate) fn find(&self, baseline: &Baseline, name: &str) -> Option<Trial> {
-        let starts = || baseline.routes.iter().map(|route| Some(route.name.clone())).chain([None]);
-        let mut all =
-            self.queue.iter().flat_map(|(_, trial)| starts().map(|at| Trial { at, ..trial.clone() }));
-        all.find(|trial| trial.name() == name)
+    /// A plan with nothing but this trial.
+    pub(crate) fn only(trial: Trial) -> Self {
+        Self { queue: vec![(0, trial)], ..Self::default() }
     }
 
-    /// A command stops at its first error, so the fault is tried again from the first route that it has not met. The crash of
-    /// a route's own service only stops the command there, which matters to an invariant alone. If none of the remaining
-    /// routes needs what is broken, the trial waits until each fault has had its first.
-    pub(crate) fn follow_up(
-        &mut self,
-        baseline: &Baseline,
-        (rank, trial): (u32, Trial),
-        run: &Run,
-        has_invariant: bool,
-    ) {
-        let covered = self.covered.entry(trial.fault_name()).or_default();
-        // After a failed login, requests are rejected before they meet the fault.
-        let met = run.under_fault().filter(|one| !baseline.is_rejected(one));
-        covered.extend(met.map(|one| baseline.route_name(one)).chain(trial.at.clone()));
-        let is_telling = |route: &&Route| has_invariant || trial.services != [&*route.service];
-        let left =
-            || baseline.routes.iter().filter(is_telling).filter(|route| !covered.contains(&route.name));
-        if let Some(route) = left().next() {
-            let step =
-                if left().any(|route| trial.breaks(baseline, route)) { 1 } else { Effect::Delay as u32 };
-            self.queue.push((rank + step, Trial { at: Some(route.name.clone()), ..trial }));
-            self.queue.sort_by_key(|(rank, _)| *rank);
+    fn interleave(&mut self, effect: Effect, places: &[impl AsRef<[String]>], first: usize, step: usize) {
+        for (index, place) in places.iter().enumerate() {
+            self.add(first + index * step, Trial::new(effect, place.as_ref()));
         }
     }
+
+    fn add(&mut self, rank: usize, trial: Trial) {
+        let position = self.queue.partition_point(|(other, _)| *other <= rank);
+        self.queue.insert(position, (rank, trial));
+    }
+
+    pub(crate) fn trials(&self) -> impl ExactSizeIterator<Item = &Trial> {
+        self.queue.iter().map(|(_, trial)| trial)
+    }
+
+    pub(crate) fn take_next(&mut self) -> Option<Trial> {
+        if self.queue.is_empty() {
+            return None;
+        }
+        let (rank, trial) = self.queue.remove(0);
+        self.rank = rank;
+        Some(trial)
+    }
+
+    /// The trial with this name, also at a route or with load.
+    pub(crate) fn find(&self, baseline: &Baseline, name: &str) -> Option<Trial> {
+        let mut all = Vec::from_iter(self.trials().cloned());
+        for trial in self.trials() {
+            for Route { name: route, .. } in &baseline.routes {
+                all.push(Trial { at: Some(route.clone()), ..trial.clone() });
+                if trial.effect == Effect::Hang {
+                    all.push(Trial { load: Some(route.clone()), ..trial.clone() });
+                }
+            }
+        }
+        all.into_iter().find(|trial| trial.name() == name)
+    }
+
+    /// Adds what the run of the last trial has left open.
+    pub(crate) fn follow_up(&mut self, baseline: &Baseline, trial: &Trial, run: &Run, has_invariant: bool) {
+        if trial.load.is_none() {
+            self.add_load(baseline, trial, run);
+            self.add_later_start(baseline, trial, run, has_invariant);
+        }
+    }
+
+    /// A request that a hang has held up for long may hold a thread, so many of them are tried at once. An outside host would get
+    /// them all at the heal.
+    fn add_load(&mut self, baseline: &Baseline, trial: &Trial, run: &Run) {
+        if trial.effect != Effect::Hang || trial.leads_outside() || bystanders(baseline, trial).is_empty() {
+            return;
+        }
+        let is_held = |one: &&Exchange| {
+            let is_cut_short = one.status == Some(GATEWAY_TIMEOUT) && one.service != trial.services[0];
+            is_cut_short || one.took.is_none_or(|took| took >= long_hold(baseline))
+        };
+        let held =
+            run.under_fault().chain(&run.replays).filter(is_held).filter_map(|one| baseline.route(one));
+        let needing = held.filter(|route| route.is_reliable && trial.breaks(baseline, route));
+        if let Some(route) = needing.min_by_key(|route| !route.is_safe)
+            && self.loaded.insert(trial.fault_name())
+        {
+            self.add(self.rank + 1, Trial { at: None, load: Some(route.name.clone()), ..trial.clone() });
+        }
+    }
+
+    /// A command stops at its first error, so the fault is tried again from the first route that it has not met.
+    fn add_later_start(&mut self, baseline: &Baseline, trial: &Trial, run: &Run, has_invariant: bool) {
+        let covered = self.covered.entry(trial.fault_name()).or_default();
+        // A crash can lose a write that has succeeded, and no replay shows that.
+        let risks_writes = has_invariant && trial.effect == Effect::Crash;
+        let follows_write = |one: &Exchange| {
+            let name = baseline.route_name(one);
+            baseline.routes.windows(2).any(|pair| !pair[0].is_safe && pair[1].name == name)
+        };
+        let replays = run.replays.iter().filter(|one| !(risks_writes && follows_write(one)));
+        // After a failed login, requests are rejected before they meet the fault.
+        let met = run.under_fault().chain(replays).filter(|one| !baseline.is_rejected(one));
+        covered.extend(met.map(|one| baseline.route_name(one)).chain(trial.at.clone()));
+        let mut left = Vec::from_iter(baseline.routes.iter().filter(|route| !covered.contains(&route.name)));
+        // The crash of a route's own service only stops the command there, which matters to an invariant alone.
+        left.retain(|route| has_invariant || trial.services != [&*route.service]);
+        let is_needed = left.iter().any(|route| trial.breaks(baseline, route) || trial.may_break(route));
+        // Without a request that uses it, only a link's own traffic can meet the fault.
+        let is_busy = baseline.background_links.iter().any(|link| trial.affects(link));
+        let Some(first) = left.first().filter(|_| is_needed || is_busy) else { return };
+        // The next route is likely to lack the same timeout.
+        let has_hung = run.requests().any(|one| baseline.is_unanswered(one));
+        let is_known = self
+            .broken_writes
+            .iter()
+            .any(|(other, route)| *route == first.name && other.is_on_one_path(trial));
+        let is_urgent = is_needed && !has_hung && !is_known && trial.effect != Effect::Delay;
+        let rank = if is_urgent { self.rank + 1 } else { self.rank + DEFERRED };
+        self.add(rank, Trial { at: Some(first.name.clone()), ..trial.clone() });
+    }
+
+    /// Lets the trials wait that would probably show a lasting failure again, which takes the whole patience each time.
+    pub(crate) fn defer_similar(&mut self, baseline: &Baseline, trial: &Trial, finding: &Finding) {
+        let Some(route) = baseline.route_named(&finding.subject) else { return };
+        if finding.kind == FindingKind::Invariant {
+            self.broken_writes.push((trial.clone(), route.name.clone()));
+        }
+        for (rank, other) in &mut self.queue {
+            let is_similar = match finding.kind {
+                FindingKind::NoRecovery => other.load.is_none() && other.breaks(baseline, route),
+                FindingKind::Invariant => other.at.as_ref() == Some(&route.name),
+                _ => false,
+            };
+            if is_similar && other.is_on_one_path(trial) {
+                *rank += DEFERRED;
+            }
+        }
+        self.queue.sort_by_key(|(rank, _)| *rank);
+    }
+}
+
+/// The time for which a request must hold a thread before many of them count as a danger. A shorter timeout frees it soon enough.
+pub(crate) fn long_hold(baseline: &Baseline) -> Duration {
+    baseline.patience / 2
+}
+
+/// The routes that should work under a fault, and that mesita may request at will.
+pub(crate) fn bystanders<'a>(baseline: &'a Baseline, trial: &Trial) -> Vec<&'a Route> {
+    let is_independent = |route: &&Route| !trial.breaks(baseline, route) && !trial.may_break(route);
+    baseline.routes.iter().filter(|route| route.is_safe && route.is_reliable).filter(is_independent).collect()
+}
+
+/// The requests of `earlier` to send again, for the routes that the command has not `requested` under the fault.
+/// Those that should work come first.
+pub(crate) fn replays<'a>(
+    baseline: &Baseline,
+    trial: &Trial,
+    earlier: &'a Run,
+    requested: &[&Exchange],
+) -> Vec<&'a Exchange> {
+    let met = requested.iter().filter(|one| !baseline.is_rejected(one));
+    let met = BTreeSet::from_iter(met.map(|one| baseline.route_name(one)));
+    let has_hung = requested.iter().any(|one| baseline.is_unanswered(one));
+    let mut routes = Vec::from_iter(baseline.routes.iter().filter(|route| route.is_replayable));
+    routes.retain(|route| !met.contains(&route.name));
+    if has_hung {
+        routes.retain(|route| !trial.breaks(baseline, route));
+    }
+    routes.sort_by_key(|route| trial.breaks(baseline, route));
+    routes.into_iter().filter_map(|route| baseline.recorded(route, earlier)).collect()
 }
 
 /// The likely time of the remaining trials. One that begins within the budget runs to its end.
 pub(crate) fn time_left(mean: Duration, trials: usize, budget: Duration) -> Duration {
     mean.mul_f64(budget.div_duration_f64(mean).ceil().min(trials as f64))
-}
-
-/// Whether a request may still get its answer in time.
-pub(crate) fn is_awaited(baseline: &Baseline, exchange: &Exchange, now: Timestamp) -> bool {
-    exchange.took.is_none()
-        && now.since(exchange.began) <= baseline.patience_for(exchange)
-        && baseline.route(exchange).is_none_or(|route| !route.is_endless)
-}
-
-/// Whether a fault that began at `since` has shown all it can: the command has ended or only repeats itself, and the requests
-/// up to then have their answers or are overdue.
-pub(crate) fn may_heal(baseline: &Baseline, run: &Run, since: Timestamp, now: Timestamp) -> bool {
-    let mut seen = BTreeSet::new();
-    let firsts =
-        run.exchanges.iter().filter(|one| one.began >= since && seen.insert(baseline.route_name(one)));
-    let progress = firsts.map(|one| one.began.after(one.took.unwrap_or_default())).max().unwrap_or(since);
-    let stalled = progress.after(baseline.command_time + STALL_TIME);
-    let end = if run.code.is_some() { since.after(MIN_FAULT_TIME) } else { stalled };
-    now >= end && !run.exchanges.iter().any(|one| one.began < stalled && is_awaited(baseline, one, now))
 }

@@ -4,7 +4,23 @@ use mesita_client::escape::plain;
 use serde_json::json;
 
 use super::html::{self, escaped};
-use super::results::{Exploration, Validity};
+use super::results::{Exploration, TrialResult, Validity, Verdict};
+
+/// A test case of JUnit.
+struct TestCase {
+    name: String,
+    /// `failure`, `error` or `skipped`. `None` if it has passed.
+    element: Option<&'static str>,
+    message: String,
+    /// GitLab shows only this, so it repeats the message.
+    text: String,
+}
+
+impl TestCase {
+    fn skipped(name: String, message: String) -> Self {
+        Self { name, element: Some("skipped"), text: message.clone(), message }
+    }
+}
 
 impl Exploration {
     /// The names and contents of the report's files. pytest must not collect the tests by itself: it may be the explored command.
@@ -24,34 +40,47 @@ impl Exploration {
         ]
     }
 
+    fn test_case(&self, result: &TrialResult) -> TestCase {
+        let element = if result.findings.iter().any(|finding| !finding.is_accepted) {
+            Some("failure")
+        } else if result.validity == Validity::Error {
+            Some("error")
+        } else if self.verdict(result) == Verdict::NoFinding {
+            None
+        } else {
+            Some("skipped")
+        };
+        let message = result.summary();
+        let mut lines = vec![message.clone()];
+        lines.extend(result.notes.iter().filter(|note| note.contains('\n')).cloned());
+        lines.push(format!("Reproduce it with: {}", result.shell_line()));
+        TestCase { name: result.trial.name(), element, message, text: lines.join("\n") }
+    }
+
     fn junit(&self) -> String {
-        let tried = self.trials.iter().map(|result| {
-            let element = match result.findings.iter().any(|finding| !finding.is_accepted) {
-                true => Some("failure"),
-                false if result.validity == Validity::Error => Some("error"),
-                false => {
-                    (result.validity != Validity::Valid || !result.findings.is_empty()).then_some("skipped")
-                }
-            };
-            (result.trial.name(), element, result.summary(), result.shell_line())
-        });
-        let left = self
-            .not_tried
-            .iter()
-            .map(|name| (name.clone(), Some("skipped"), "not tried".to_owned(), String::new()));
-        let (cases, project) = (Vec::from_iter(tried.chain(left)), escaped(&self.project));
+        let mut cases = Vec::from_iter(self.trials.iter().map(|result| self.test_case(result)));
+        cases.extend(
+            self.not_tried.iter().map(|trial| TestCase::skipped(trial.name(), "not tried".to_owned())),
+        );
+        for text in &self.unjudged {
+            cases.push(TestCase::skipped(format!("not judged: {text}"), text.clone()));
+        }
         let [failures, errors, skipped] = ["failure", "error", "skipped"]
-            .map(|name| cases.iter().filter(|case| case.1 == Some(name)).count());
-        let count = cases.len();
-        let cases = String::from_iter(cases.iter().map(|(name, element, message, line)| {
-            let [name, message, line] = [name, message, line].map(|text| escaped(text));
-            let inner =
-                element.map(|tag| format!("<{tag} message=\"{message}\">{line}</{tag}>")).unwrap_or_default();
-            format!("<testcase classname=\"{project}\" name=\"{name}\">{inner}</testcase>\n")
-        }));
-        format!(
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites><testsuite name=\"{project}\" tests=\"{count}\" \
-             failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\">\n{cases}</testsuite></testsuites>\n"
-        )
+            .map(|name| cases.iter().filter(|case| case.element == Some(name)).count());
+        let project = escaped(&self.project);
+        let mut xml = format!(
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites><testsuite name=\"{project}\" tests=\"{}\" \
+             failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\">\n",
+            cases.len()
+        );
+        for case in &cases {
+            let [name, message, text] = [&case.name, &case.message, &case.text].map(|text| escaped(text));
+            let inner = case.element.map(|tag| format!("<{tag} message=\"{message}\">{text}</{tag}>"));
+            xml += &format!(
+                "<testcase classname=\"{project}\" name=\"{name}\">{}</testcase>\n",
+                inner.unwrap_or_default()
+            );
+        }
+        xml + "</testsuite></testsuites>\n"
     }
 }

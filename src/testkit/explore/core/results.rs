@@ -1,15 +1,18 @@
-//! The results of an exploration.
+//! The results of an exploration. A trial has a finding, has no finding, or was not judged.
 
 use std::collections::BTreeSet;
 
 use mesita_client::escape::{plain, shell_command};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::baseline::ServicePair;
 use super::judge::Finding;
-use super::plan::Trial;
+use super::run::ServicePair;
 use super::timeline::TimelineEntry;
+use super::trial::Trial;
+
+/// The trials that did not run which [`Exploration::blind_spots`] names. The report has all.
+const MAX_NAMED_TRIALS: usize = 5;
 
 /// What an exploration has found so far.
 #[derive(Debug, Default, Serialize)]
@@ -20,8 +23,11 @@ pub struct Exploration {
     pub(crate) services: Vec<String>,
     pub(crate) links: BTreeSet<ServicePair>,
     pub(crate) trials: Vec<TrialResult>,
-    /// The names of the planned trials that have not run.
-    pub(crate) not_tried: Vec<String>,
+    /// The planned trials that have not run.
+    #[serde(serialize_with = "as_names")]
+    pub(crate) not_tried: Vec<Trial>,
+    /// What no trial can see, each as a sentence.
+    pub(crate) unjudged: Vec<String>,
 }
 
 /// A trial that has run.
@@ -33,8 +39,12 @@ pub struct TrialResult {
     pub trial: Trial,
     pub(crate) packets: Option<u64>,
     pub(crate) validity: Validity,
-    /// What happened twice with the fault, and not without it. An earlier trial has not found it.
+    /// What happened twice with a fault, and not without it. An earlier trial of this fault has not found it.
     pub(crate) findings: Vec<Finding>,
+    /// The ids of the findings that an earlier trial of this fault has, too.
+    pub(crate) repeated: Vec<String>,
+    /// What an attempt has seen before an error ended the trial.
+    pub(crate) unconfirmed: Vec<Finding>,
     /// What was seen, but is no new finding, with the reason.
     pub(crate) notes: Vec<String>,
     /// The words of the command that runs this trial alone.
@@ -52,24 +62,75 @@ pub(crate) enum Validity {
     HitNothing,
     /// Something failed only once, or also without the fault.
     Inconclusive,
+    /// The command was slow, and no request explains that. A timeout of its own may have hidden a hang.
+    Unjudged,
+    /// The command did not end under the fault, and its traffic cannot be read. It may hang, or only retry.
+    Overdue,
     /// The trial could not be run.
     Error,
 }
 
+/// The result of a trial, from the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Verdict {
+    NoFinding,
+    NotJudged,
+    /// All its findings are accepted.
+    Accepted,
+    Finding,
+}
+
+fn as_names<S: Serializer>(trials: &[Trial], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(trials.iter().map(Trial::name))
+}
+
+impl Validity {
+    /// Why a trial was not judged, unless its notes say that.
+    fn reason(self) -> Option<&'static str> {
+        match self {
+            Self::HitNothing => Some("the fault hit nothing"),
+            Self::Unjudged => Some("the command was slow, and no request that mesita can read shows why"),
+            Self::Overdue => Some(
+                "the command did not end under the fault, and mesita cannot read its traffic to see whether it hung or \
+                 retried; if it gives up by itself, raise --patience beyond that time",
+            ),
+            Self::Valid | Self::Inconclusive | Self::Error => None,
+        }
+    }
+}
+
 impl TrialResult {
+    /// The result of a trial that has not got to its end.
+    pub(crate) fn new(trial: Trial, reproduce: Vec<String>) -> Self {
+        Self {
+            trial,
+            packets: None,
+            validity: Validity::Error,
+            findings: Vec::new(),
+            repeated: Vec::new(),
+            unconfirmed: Vec::new(),
+            notes: Vec::new(),
+            reproduce,
+            timeline: Vec::new(),
+        }
+    }
+
     /// The line for a shell that runs this trial alone.
     #[must_use]
     pub fn shell_line(&self) -> String {
         shell_command(self.reproduce.iter().map(String::as_str))
     }
 
+    /// One line. The notes have the rest of an error.
     pub(crate) fn summary(&self) -> String {
-        let texts = self.findings.iter().map(|finding| &finding.text).chain(&self.notes).cloned();
-        let missed = (self.validity == Validity::HitNothing).then(|| "the fault hit nothing".to_owned());
-        texts
-            .chain(missed)
-            .reduce(|all, text| format!("{all}; {text}"))
-            .unwrap_or_else(|| "no finding".to_owned())
+        let mut parts = Vec::from_iter(self.findings.iter().map(|one| first_line(&one.text).to_owned()));
+        parts.extend(self.unconfirmed.iter().map(|one| format!("{} (unconfirmed)", first_line(&one.text))));
+        parts.extend(self.notes.iter().map(|note| first_line(note).to_owned()));
+        parts.extend(self.validity.reason().map(str::to_owned));
+        if self.findings.is_empty() && self.repeated.is_empty() && self.validity == Validity::Valid {
+            parts.insert(0, "no finding".to_owned());
+        }
+        parts.join("; ")
     }
 
     /// A test for pytest that fails while the trial has findings. Strings of JSON are those of Python, too.
@@ -77,7 +138,8 @@ impl TrialResult {
         let words =
             finding.id.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         let name = Vec::from_iter(words).join("_").to_lowercase();
-        let (text, command) = (json!(plain(&finding.text)), json!(self.reproduce));
+        let text = json!(plain(&finding.text));
+        let command = json!(self.reproduce);
         format!("def test_{number}_{name}():\n    {text}\n    assert subprocess.call({command}) == 0\n")
     }
 }
@@ -92,31 +154,77 @@ impl Exploration {
         self.trials.iter().filter(|result| result.validity == validity).count()
     }
 
-    /// Whether a lack of findings means something: some trial is valid, and none has ended with an error.
+    pub(crate) fn verdict(&self, result: &TrialResult) -> Verdict {
+        let earlier = self.findings().map(|(_, one)| one).filter(|one| result.repeated.contains(&one.id));
+        let findings = result.findings.iter().chain(earlier);
+        match findings.map(|one| if one.is_accepted { Verdict::Accepted } else { Verdict::Finding }).max() {
+            Some(verdict) => verdict,
+            None if result.validity == Validity::Valid => Verdict::NoFinding,
+            None => Verdict::NotJudged,
+        }
+    }
+
+    /// The worst result of the faults of a link, or of the crash of a service.
+    pub(crate) fn verdict_of_place(&self, place: &[String]) -> Verdict {
+        let tried = self.trials.iter().filter(|one| one.trial.services == place).map(|one| self.verdict(one));
+        let left = self.not_tried.iter().filter(|trial| trial.services == place).map(|_| Verdict::NotJudged);
+        tried.chain(left).max().unwrap_or(Verdict::NotJudged)
+    }
+
+    /// Whether a lack of findings means something: some trial is valid, none has ended with an error, and no command was left
+    /// running without a verdict.
     #[must_use]
     pub fn is_conclusive(&self) -> bool {
-        self.count(Validity::Valid) > 0 && self.count(Validity::Error) == 0
+        self.count(Validity::Valid) > 0 && self.count(Validity::Error) + self.count(Validity::Overdue) == 0
+    }
+
+    /// What the exploration could not see, each in one line.
+    #[must_use]
+    pub fn blind_spots(&self) -> Vec<String> {
+        let mut lines = self.unjudged.clone();
+        for result in &self.trials {
+            if self.verdict(result) == Verdict::NotJudged || !result.unconfirmed.is_empty() {
+                lines.push(format!("{}: {}", result.trial.name(), result.summary()));
+            }
+        }
+        if !self.not_tried.is_empty() {
+            let mut names = Vec::from_iter(self.not_tried.iter().take(MAX_NAMED_TRIALS).map(Trial::name));
+            if self.not_tried.len() > MAX_NAMED_TRIALS {
+                names.push(format!("and {} more", self.not_tried.len() - MAX_NAMED_TRIALS));
+            }
+            lines.push(format!("did not run: {}", names.join(", ")));
+        }
+        lines
     }
 
     /// Such as `3 findings in 19 trials`, with what the reader must know to trust that.
     #[must_use]
     pub fn summary(&self) -> String {
         let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        let whole = format!(
-            "{} in {}",
-            counted(self.findings().count(), "finding"),
-            counted(self.trials.len(), "trial")
-        );
-        let parts = [
+        let findings = self.findings().count();
+        let mut text = counted(findings, "finding");
+        if self.causes().len() < findings {
+            text += &format!(" with {}", counted(self.causes().len(), "probable cause"));
+        }
+        text += &format!(" in {}", counted(self.trials.len(), "trial"));
+        for (count, noun, state) in [
             (self.findings().filter(|(_, finding)| finding.is_accepted).count(), "finding", "accepted"),
             (self.count(Validity::HitNothing), "trial", "hit nothing"),
             (self.count(Validity::Inconclusive), "trial", "inconclusive"),
+            (self.count(Validity::Unjudged) + self.count(Validity::Overdue), "trial", "not judged"),
             (self.count(Validity::Error), "trial", "ended with an error"),
             (self.not_tried.len(), "planned trial", "did not run"),
-        ];
-        let parts = parts.into_iter().filter(|(count, ..)| *count > 0);
-        parts.fold(whole, |text, (count, noun, state)| format!("{text}; {} {state}", counted(count, noun)))
+        ] {
+            if count > 0 {
+                text += &format!("; {} {state}", counted(count, noun));
+            }
+        }
+        text
     }
+}
+
+pub(crate) fn first_line(text: &str) -> &str {
+    text.lines().next().unwrap_or_default()
 }
 
 /// The ids in a file of accepted findings: one on each line, between comments.

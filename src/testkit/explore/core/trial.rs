@@ -1,0 +1,112 @@
+//! One fault, and the moment or the load at which it is tried.
+
+use serde::Serialize;
+
+use super::baseline::{Baseline, Route};
+use super::run::{ServicePair, is_outside, is_same_link};
+
+/// The kinds of faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Effect {
+    Hang,
+    Reset,
+    Crash,
+    Delay,
+}
+
+/// One fault, and its beginning.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Trial {
+    pub(crate) effect: Effect,
+    /// The client and the server of a link, or the service that crashes.
+    pub(crate) services: Vec<String>,
+    /// The route before whose first request the fault begins. Without one, it begins before the command.
+    pub(crate) at: Option<String>,
+    /// The route of which mesita sends many requests at once, in the place of the command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) load: Option<String>,
+}
+
+impl Trial {
+    pub(crate) fn new(effect: Effect, services: &[String]) -> Self {
+        Self { effect, services: services.to_vec(), at: None, load: None }
+    }
+
+    /// Such as `hang`.
+    #[must_use]
+    pub fn effect_name(&self) -> &'static str {
+        match self.effect {
+            Effect::Hang => "hang",
+            Effect::Reset => "reset",
+            Effect::Crash => "crash",
+            Effect::Delay => "delay",
+        }
+    }
+
+    /// Such as `web → db`.
+    #[must_use]
+    pub fn place(&self) -> String {
+        self.services.join(" → ")
+    }
+
+    /// Such as `hang web db`.
+    #[must_use]
+    pub fn fault_name(&self) -> String {
+        format!("{} {}", self.effect_name(), self.services.join(" "))
+    }
+
+    /// Such as `hang web db at POST web/notes`, or `hang web db with many GET web/notes`.
+    pub(crate) fn name(&self) -> String {
+        match (&self.at, &self.load) {
+            (Some(route), _) => format!("{} at {route}", self.fault_name()),
+            (None, Some(route)) => format!("{} with many {route}", self.fault_name()),
+            (None, None) => self.fault_name(),
+        }
+    }
+
+    /// The server of the link, or the service that crashes.
+    pub(crate) fn server(&self) -> &String {
+        &self.services[self.services.len() - 1]
+    }
+
+    pub(crate) fn leads_outside(&self) -> bool {
+        is_outside(self.server())
+    }
+
+    /// Whether two faults break the same server, or one of them breaks what the server of the other needs.
+    pub(crate) fn is_on_one_path(&self, other: &Self) -> bool {
+        self.server() == other.server()
+            || *self.server() == other.services[0]
+            || *other.server() == self.services[0]
+    }
+
+    /// Whether the fault takes this link away.
+    pub(crate) fn affects(&self, link: &ServicePair) -> bool {
+        match &self.services[..] {
+            [service] => link.contains(service),
+            services => is_same_link(services, link),
+        }
+    }
+
+    /// Whether the fault may take away something that a route needs.
+    pub(crate) fn breaks(&self, baseline: &Baseline, route: &Route) -> bool {
+        match &self.services[..] {
+            services if services.iter().any(|name| baseline.replicas.get(name) == Some(&true)) => true,
+            // A service without clients may have some through a Unix socket.
+            [service] => route.needs(service) || baseline.links.iter().all(|[_, server]| server != service),
+            _ => route.links.iter().any(|link| self.affects(link)),
+        }
+    }
+
+    /// Whether the fault could affect a route whose need of the link is not known.
+    pub(crate) fn may_break(&self, route: &Route) -> bool {
+        route.possible_links.iter().any(|link| self.affects(link))
+    }
+
+    /// Whether the project must be as at the checkpoint, and not as an earlier trial has left it.
+    pub(crate) fn needs_checkpoint(&self, baseline: &Baseline) -> bool {
+        let is_cold = baseline.cold_links.iter().any(|link| self.affects(link));
+        self.load.is_none() && (baseline.needs_checkpoint || is_cold)
+    }
+}

@@ -1,0 +1,165 @@
+//! Decides how often the health check of a test's service runs until its first success. Uses no cluster.
+//!
+//! Frequent checks make a start quick. But the check of a database also passes in the temporary server that seeds its data at
+//! the first start, which is over by the time that Compose asks. So a check keeps the pace of Compose wherever that can matter.
+
+use std::time::Duration;
+
+use mesita_compose::apps::ImageFacts;
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::{Condition, HealthTest, Healthcheck, Mount, MountSource, Service};
+
+/// Time between quick checks, in milliseconds. Each check starts a process through the engine, so shorter times slow down the
+/// start that they wait for.
+pub(super) const QUICK_INTERVAL_MS: u64 = 200;
+/// The engine's default for `interval`, in milliseconds.
+const DEFAULT_INTERVAL_MS: u64 = 30_000;
+/// The engine's default for `start_interval`, which applies within a `start_period`, in milliseconds.
+const DEFAULT_START_INTERVAL_MS: u64 = 5_000;
+/// Folders in which no server keeps data that it would seed.
+pub(super) const SCRATCH_FOLDERS: [&str; 4] = ["/run", "/tmp", "/var/run", "/var/tmp"];
+
+/// What the volumes of a project hold when its containers start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum VolumeContent {
+    Empty,
+    /// That of a checkpoint.
+    Restored,
+}
+
+/// The time between the checks of a service until the first success.
+pub(super) fn start_interval(
+    project: &Project,
+    name: &str,
+    image: &ImageFacts,
+    content: VolumeContent,
+) -> Duration {
+    let service = &project.services[name];
+    let own = service.healthcheck.clone().unwrap_or_default();
+    if let Some(ms) = own.start_interval_ms.filter(|ms| *ms > 0) {
+        return Duration::from_millis(ms);
+    }
+    let loses_data = service.mounts.iter().any(|mount| keeps_data_in_memory(project, mount));
+    let may_seed = match content {
+        VolumeContent::Empty => loses_data || has_volume(service, image) || is_awaited(project, name),
+        VolumeContent::Restored => loses_data,
+    };
+    if !may_seed {
+        return Duration::from_millis(QUICK_INTERVAL_MS);
+    }
+    let of_image = image.healthcheck.clone().unwrap_or_default();
+    Duration::from_millis(interval_under_compose(&own, &of_image))
+}
+
+/// The program and the arguments of a service's health check, if it has one.
+pub(super) fn check_command(service: &Service, image: &ImageFacts) -> Option<Vec<String>> {
+    let own = service.healthcheck.as_ref().and_then(|check| check.test.as_ref());
+    match own.or_else(|| image.healthcheck.as_ref()?.test.as_ref())? {
+        HealthTest::Exec(words) => Some(words.clone()),
+        HealthTest::Shell(line) => Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), line.clone()]),
+        HealthTest::Disabled => None,
+    }
+}
+
+/// Whether a mount is in memory, so that each start begins without its data.
+fn keeps_data_in_memory(project: &Project, mount: &Mount) -> bool {
+    let is_in_memory = match &mount.source {
+        MountSource::Tmpfs { .. } => true,
+        MountSource::Volume { name: Some(key), .. } => {
+            let kind = project.volumes.get(key).and_then(|volume| volume.driver_options.get("type"));
+            kind.is_some_and(|kind| kind == "tmpfs")
+        }
+        _ => false,
+    };
+    is_in_memory && !SCRATCH_FOLDERS.contains(&mount.target.as_str())
+}
+
+fn has_volume(service: &Service, image: &ImageFacts) -> bool {
+    let is_written =
+        |mount: &Mount| matches!(mount.source, MountSource::Volume { .. }) && !mount.is_read_only;
+    !image.volumes.is_empty() || service.mounts.iter().any(is_written)
+}
+
+/// Whether another service starts when this one is healthy.
+fn is_awaited(project: &Project, name: &str) -> bool {
+    let mut dependencies = project.services.values().filter_map(|other| other.depends_on.get(name));
+    dependencies.any(|dependency| dependency.condition == Condition::Healthy)
+}
+
+/// In milliseconds. As in the engine, 0 means the default.
+fn interval_under_compose(own: &Healthcheck, image: &Healthcheck) -> u64 {
+    let chosen = |own: Option<u64>, image: Option<u64>| own.filter(|ms| *ms > 0).or(image);
+    if chosen(own.start_period_ms, image.start_period_ms).is_some() {
+        image.start_interval_ms.unwrap_or(DEFAULT_START_INTERVAL_MS)
+    } else {
+        chosen(own.interval_ms, image.interval_ms).unwrap_or(DEFAULT_INTERVAL_MS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::options::project_of;
+    use super::*;
+
+    /// The intervals of `db` in milliseconds, at the first start and after a reset.
+    fn intervals(db: &str, image: &ImageFacts) -> [u128; 2] {
+        let project = project_of(&format!(
+            "services: {{db: {{image: a, {db}}}}}\nvolumes: {{data: {{}}, memory: {{driver_opts: {{type: tmpfs}}}}}}"
+        ));
+        [VolumeContent::Empty, VolumeContent::Restored]
+            .map(|content| start_interval(&project, "db", image, content).as_millis())
+    }
+
+    #[test]
+    fn a_service_that_may_seed_its_data_is_checked_as_under_compose() {
+        for (db, expected) in [
+            ("healthcheck: {test: a}", [200, 200]),
+            ("volumes: ['./code:/app', 'data:/in:ro'], tmpfs: /tmp", [200, 200]),
+            ("volumes: ['data:/data']", [30_000, 200]),
+            ("volumes: [/data], healthcheck: {interval: 7s}", [7_000, 200]),
+            ("volumes: [/data], healthcheck: {interval: 7s, start_period: 1m}", [5_000, 200]),
+            ("volumes: [/data], healthcheck: {start_period: 1m, start_interval: 1s}", [1_000, 1_000]),
+            ("tmpfs: /var/lib/mysql", [30_000, 30_000]),
+            ("volumes: ['memory:/data']", [30_000, 30_000]),
+        ] {
+            assert_eq!(intervals(db, &ImageFacts::default()), expected, "{db}");
+        }
+    }
+
+    #[test]
+    fn the_volumes_and_the_check_of_the_image_count() {
+        let healthcheck = Some(Healthcheck { interval_ms: Some(9_000), ..Healthcheck::default() });
+        let image = ImageFacts { volumes: vec!["/data".into()], healthcheck, ..ImageFacts::default() };
+        assert_eq!(intervals("healthcheck: {test: a}", &image), [9_000, 200]);
+    }
+
+    #[test]
+    fn a_client_starts_no_earlier_than_under_compose() {
+        let interval = |condition| {
+            let project = project_of(&format!(
+                "services: {{db: {{image: a}}, web: {{image: a, depends_on: {{db: {{condition: {condition}}}}}}}}}"
+            ));
+            start_interval(&project, "db", &ImageFacts::default(), VolumeContent::Empty).as_millis()
+        };
+        assert_eq!(["service_healthy", "service_started"].map(interval), [30_000, 200]);
+    }
+
+    #[test]
+    fn the_check_of_a_service_replaces_or_disables_that_of_its_image() {
+        let test = Some(HealthTest::Exec(vec!["of-image".into()]));
+        let image = ImageFacts {
+            healthcheck: Some(Healthcheck { test, ..Healthcheck::default() }),
+            ..ImageFacts::default()
+        };
+        for (check, expected) in [
+            ("{interval: 1s}", Some("of-image")),
+            ("{test: 'a b'}", Some("/bin/sh|-c|a b")),
+            ("{test: [CMD, a, b]}", Some("a|b")),
+            ("{disable: true}", None),
+        ] {
+            let project = project_of(&format!("services: {{db: {{image: a, healthcheck: {check}}}}}"));
+            let words = check_command(&project.services["db"], &image);
+            assert_eq!(words.map(|words| words.join("|")).as_deref(), expected, "{check}");
+        }
+    }
+}
