@@ -14,12 +14,17 @@ pub(crate) fn obstacle() -> Option<String> {
     {
         return Some("Docker Compose v5 is not on PATH as docker-compose".to_owned());
     }
+    missing_image(&["postgres:15", "redis:7", "python:3.11"])
+}
+
+/// Names the first of these images that the engine lacks.
+pub(crate) fn missing_image(images: &[&str]) -> Option<String> {
     let has = |image: &&str| {
         Command::new("docker")
             .args(["image", "inspect", image])
             .output()
             .is_ok_and(|found| found.status.success())
     };
-    let missing = ["postgres:15", "redis:7", "python:3.11"].into_iter().find(|image| !has(image));
+    let missing = images.iter().copied().find(|image| !has(image));
     missing.map(|image| format!("the engine does not have {image}"))
 }

@@ -1,4 +1,5 @@
-//! Measures a project in a test on the stack `testdata/compose-stacks/notes`: its start, its reset, and its links.
+//! Measures a project in a test on the stack `testdata/compose-stacks/notes`: its start, its reset, and its links. Then
+//! `exploration` explores the stack `market`; the argument `exploration` chooses that alone.
 //!
 //! `scripts/bench.sh` runs it. Docker Compose v5 and mesita take turns in one run. This is not a test.
 
@@ -10,7 +11,9 @@ use std::time::Duration;
 use mesita::Cluster;
 use mesita::cluster::Executor;
 
+mod exploration;
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
+#[path = "../support/mod.rs"]
 mod support;
 
 use support::{header, median, notes, now, row};
@@ -93,6 +96,13 @@ fn main() {
         return;
     }
     header();
+    if std::env::args().all(|argument| argument != "exploration") {
+        measure_notes();
+    }
+    exploration::measure();
+}
+
+fn measure_notes() {
     if let Some(obstacle) = notes::obstacle() {
         return row("skipped", &obstacle, "", "", "");
     }
