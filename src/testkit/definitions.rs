@@ -18,6 +18,7 @@ use mesita_project::sources::Definitions;
 use serde_json::{Value, json};
 
 use super::addresses::{PublishedPorts, publish_in};
+use super::command::Command;
 use super::error::ProjectError;
 use super::isolation::{Isolation, isolate};
 use super::options::ProjectOptions;
@@ -76,8 +77,8 @@ impl TestDefinitions {
         Ok(self)
     }
 
-    /// The program and the arguments of a service's health check, if it has one.
-    pub(super) fn health_check(&self, service: &str) -> Option<Vec<String>> {
+    /// The health check of a service, if it has one.
+    pub(super) fn health_check(&self, service: &str) -> Option<Command> {
         readiness::check_command(self.loaded.project.services.get(service)?, self.images.get(service)?)
     }
 

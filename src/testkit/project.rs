@@ -13,6 +13,7 @@ use mesita_project::containers::ProjectContainers;
 use mesita_project::release::service_name;
 
 use super::checkpoint::{self, RestoreScope, SaveOptions};
+use super::command::Command;
 use super::definitions::TestDefinitions;
 use super::deployment::Deployment;
 use super::error::ProjectError;
@@ -165,8 +166,8 @@ impl Project {
         remote.within(deployment.timeout, "new containers", replacing).await
     }
 
-    /// The program and the arguments of a service's health check, if it has one.
-    pub(super) fn health_check(&self, service: &str) -> Option<Vec<String>> {
+    /// The health check of a service, if it has one.
+    pub(super) fn health_check(&self, service: &str) -> Option<Command> {
         self.deployment.0.definitions().health_check(service)
     }
 

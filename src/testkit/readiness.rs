@@ -9,11 +9,15 @@ use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{Condition, HealthTest, Healthcheck, Mount, MountSource, Service};
 
+use super::command::Command;
+
 /// Time between quick checks, in milliseconds. Each check starts a process through the engine, so shorter times slow down the
 /// start that they wait for.
 pub(super) const QUICK_INTERVAL_MS: u64 = 200;
 /// The engine's default for `interval`, in milliseconds.
 const DEFAULT_INTERVAL_MS: u64 = 30_000;
+/// The engine's default for `timeout`, in milliseconds.
+const DEFAULT_TIMEOUT_MS: u64 = 30_000;
 /// The engine's default for `start_interval`, which applies within a `start_period`, in milliseconds.
 const DEFAULT_START_INTERVAL_MS: u64 = 5_000;
 /// Folders in which no server keeps data that it would seed.
@@ -51,14 +55,18 @@ pub(super) fn start_interval(
     Duration::from_millis(interval_under_compose(&own, &of_image))
 }
 
-/// The program and the arguments of a service's health check, if it has one.
-pub(super) fn check_command(service: &Service, image: &ImageFacts) -> Option<Vec<String>> {
-    let own = service.healthcheck.as_ref().and_then(|check| check.test.as_ref());
-    match own.or_else(|| image.healthcheck.as_ref()?.test.as_ref())? {
-        HealthTest::Exec(words) => Some(words.clone()),
-        HealthTest::Shell(line) => Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), line.clone()]),
-        HealthTest::Disabled => None,
-    }
+/// The health check of a service as a command with its timeout, if it has one.
+pub(super) fn check_command(service: &Service, image: &ImageFacts) -> Option<Command> {
+    let own = service.healthcheck.clone().unwrap_or_default();
+    let of_image = image.healthcheck.clone().unwrap_or_default();
+    let command = match own.test.or(of_image.test)? {
+        HealthTest::Exec(words) => Command::new(words),
+        HealthTest::Shell(line) => Command::new(["/bin/sh".to_owned(), "-c".to_owned(), line]),
+        HealthTest::Disabled => return None,
+    };
+    let timeout_ms =
+        own.timeout_ms.filter(|ms| *ms > 0).or(of_image.timeout_ms).unwrap_or(DEFAULT_TIMEOUT_MS);
+    Some(command.timeout(Duration::from_millis(timeout_ms)))
 }
 
 /// Whether a mount is in memory, so that each start begins without its data.
@@ -152,14 +160,15 @@ mod tests {
             ..ImageFacts::default()
         };
         for (check, expected) in [
-            ("{interval: 1s}", Some("of-image")),
-            ("{test: 'a b'}", Some("/bin/sh|-c|a b")),
-            ("{test: [CMD, a, b]}", Some("a|b")),
+            ("{interval: 1s}", Some("of-image 30s")),
+            ("{test: 'a b'}", Some("/bin/sh|-c|a b 30s")),
+            ("{test: [CMD, a, b], timeout: 2s}", Some("a|b 2s")),
             ("{disable: true}", None),
         ] {
             let project = project_of(&format!("services: {{db: {{image: a, healthcheck: {check}}}}}"));
-            let words = check_command(&project.services["db"], &image);
-            assert_eq!(words.map(|words| words.join("|")).as_deref(), expected, "{check}");
+            let command = check_command(&project.services["db"], &image);
+            let described = command.map(|one| format!("{} {:?}", one.words.join("|"), one.timeout.unwrap()));
+            assert_eq!(described.as_deref(), expected, "{check}");
         }
     }
 }

@@ -230,7 +230,7 @@ fn a_test_in_a_container_that_hangs_is_a_finding_and_no_part_of_the_project() {
     // It has no profile, and its dependency has another definition in the copy than in the files.
     let tests = shop.folder.service("wget -qO- web/cgi-bin/notes", json!({ "depends_on": ["web"] }));
     shop.add(&json!({ "tests": tests }));
-    let flags = ["fault", "explore", "--budget", "1s", "--patience", "2s", "--"];
+    let flags = ["fault", "explore", "--budget", "1s", "--patience", "8s", "--"];
     let command = [env!("CARGO_BIN_EXE_mesita"), "compose", "run", "--rm", "-T", "tests"];
     let texts = [
         "hang web db: the command hung for as long as the fault lasted",
@@ -288,7 +288,7 @@ fn requests_that_use_up_a_server_are_found_with_load() {
 fn copies_share_the_trials_and_keep_running_from_one_to_the_next() {
     let Some(shop) = Shop::with(&[("notes", "wget -qO- db")]) else { return };
     // The page has a time limit, so no trial has a finding, and none needs a reset.
-    let page = "#!/bin/sh\ntimeout 1 wget -qO /dev/null db\nprintf 'Status: 200 OK\\r\\n\\r\\n'";
+    let page = "#!/bin/sh\ntimeout 5 wget -qO /dev/null db\nprintf 'Status: 200 OK\\r\\n\\r\\n'";
     fs::write(shop.folder.path().join("www/cgi-bin/notes"), page).expect("written");
     let script = r#"get notes; "$MESITA" compose ps -aq web >> containers"#;
     let mut command = shop.command(&["--patience", "60s", "--jobs", "2"], script);

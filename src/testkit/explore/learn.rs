@@ -62,7 +62,7 @@ impl Stack {
             if !runs.is_empty() && !is_on_used_data {
                 self.reset(checkpoint).await?;
             }
-            let limit = if is_on_used_data { self.limit_for(runs[0].took) } else { FIRST_RUN_TIMEOUT };
+            let limit = if is_on_used_data { self.generous_limit(runs[0].took) } else { FIRST_RUN_TIMEOUT };
             let run = Box::pin(self.counted_run(&options.command, limit, &mut used)).await?;
             if is_on_used_data && !run.has_passed() {
                 self.baseline.is_repeatable = false;
@@ -105,7 +105,8 @@ impl Stack {
     ) -> Result<Option<Run>, ProjectError> {
         self.baseline = baseline.clone();
         self.empty_trial_folder()?;
-        let run = run(self, &options.command, RunMode::Plain, self.command_limit()).await?;
+        let run =
+            run(self, &options.command, RunMode::Plain, self.generous_limit(baseline.command_time)).await?;
         let served = BTreeSet::from_iter(run.exchanges.iter().map(|one| &one.service));
         if !run.has_passed() || baseline.routes.iter().any(|route| !served.contains(&route.service)) {
             return Err(ProjectError::Request(format!(
@@ -115,6 +116,11 @@ impl Stack {
             )));
         }
         Ok(Some(run).filter(|_| !baseline.needs_checkpoint))
+    }
+
+    /// The limit for a run whose failure would slow down or end the whole exploration.
+    fn generous_limit(&self, usual: Duration) -> Duration {
+        self.recovery_limit() + self.limit_for(usual)
     }
 
     /// Runs the command, and notes the links that carry data during that run and after it.
@@ -181,7 +187,8 @@ impl Stack {
     /// Returns the run of the command if both pass. Notes whether the command has.
     async fn run_with_invariant(&mut self, options: &ExploreOptions) -> Result<Option<Run>, ProjectError> {
         self.empty_trial_folder()?;
-        let last_run = run(self, &options.command, RunMode::Plain, self.command_limit()).await?;
+        let limit = self.generous_limit(self.baseline.command_time);
+        let last_run = run(self, &options.command, RunMode::Plain, limit).await?;
         self.baseline.is_repeatable = last_run.has_passed();
         let is_sound = last_run.has_passed() && self.invariant_holds(options).await?;
         Ok(Some(last_run).filter(|_| is_sound))

@@ -18,8 +18,6 @@ use crate::{COPY_VARIABLE, Checkpoint, Project, ProjectError, TestCluster, addre
 
 /// Time without the command in which services use their links by themselves: to find these, and to let a fault reach them.
 pub(super) const BACKGROUND_TIME: Duration = Duration::from_secs(1);
-/// The time after which a health check that mesita runs itself counts as failed.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Stack {
     pub(super) project: Project,
@@ -128,9 +126,12 @@ impl Stack {
     }
 
     /// Whether a health check passes now. The cluster reports a failure only after the check's retries.
-    pub(super) async fn passes_check(&self, service: &str, check: &[String]) -> Result<bool, ProjectError> {
-        let command = crate::Command::new(check).timeout(CHECK_TIMEOUT);
-        match self.project.service(service)?.exec(command).await {
+    pub(super) async fn passes_check(
+        &self,
+        service: &str,
+        check: &crate::Command,
+    ) -> Result<bool, ProjectError> {
+        match self.project.service(service)?.exec(check.clone()).await {
             Ok(output) => Ok(output.success()),
             Err(ProjectError::Timeout { .. } | ProjectError::NotRunning { .. }) => Ok(false),
             Err(error) => Err(error),
