@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{containers_of, engine, networks_of};
+use crate::engine::{containers_of, networks_of};
 use crate::harness::busybox::busybox;
 use crate::support::{own_run_id, wait_for};
 
@@ -248,11 +248,9 @@ fn a_test_in_a_container_that_hangs_is_a_finding_and_no_part_of_the_project() {
 #[test]
 fn a_worker_that_waits_for_an_outside_host_and_stays_healthy_is_found() {
     let Some(shop) = Shop::with(&[("about", "true")]) else { return };
-    // The gateway of the engine's default network is an address of this machine, and outside of the project's network.
-    let bridge = engine("GET", "/networks/bridge", b"").1;
-    let Some(gateway) = bridge["IPAM"]["Config"][0]["Gateway"].as_str() else { return };
-    let server = TcpListener::bind((gateway, 0)).expect("a port");
-    let address = server.local_addr().expect("an address");
+    // The worker reaches this machine at the gateway of the engine's default network, which is outside of the project's.
+    let server = TcpListener::bind("0.0.0.0:0").expect("a port");
+    let port = server.local_addr().expect("an address").port();
     std::thread::spawn(move || {
         for mut connection in server.incoming().flatten() {
             BufReader::new(&connection).lines().map_while(Result::ok).find(String::is_empty);
@@ -260,12 +258,13 @@ fn a_worker_that_waits_for_an_outside_host_and_stays_healthy_is_found() {
             let _ = connection.write_all(b"HTTP/1.0 200 OK\r\n\r\n");
         }
     });
-    let check = json!({ "healthcheck": { "test": "true" } });
-    let worker = shop.folder.service(&format!("while sleep 0.1; do wget -qO- {address}; done"), check);
+    let keys = json!({ "healthcheck": { "test": "true" }, "extra_hosts": ["outside:host-gateway"] });
+    let worker = shop.folder.service(&format!("while sleep 0.1; do wget -qO- outside:{port}; done"), keys);
     shop.add(&json!({ "worker": worker }));
     let texts = [
-        &format!("worker calls the outside host @{address}"),
-        &format!("worker waited 6s for @{address}, and its health check still passed"),
+        "worker calls the outside host @",
+        "worker waited 6s for @",
+        &format!(":{port}, and its health check still passed"),
         "1 finding in 1 trial;",
     ];
     shop.expect(shop.command(&["--budget", "1s", "--patience", "4s"], "get about"), 1, &texts);
