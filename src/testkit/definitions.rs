@@ -1,6 +1,6 @@
 //! What the project of a test runs: its isolated files, and the request that follows from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::Loaded;
 use mesita_definitions::routes::ROUTES_OPTIONAL;
 use mesita_project::apply::DeploymentPlan;
+use mesita_project::containers::ProjectContainers;
 use mesita_project::release::{self, ReleaseOptions};
 use mesita_project::sources::Definitions;
 use serde_json::{Value, json};
@@ -121,11 +122,25 @@ pub fn is_copy(project: &str) -> bool {
     std::env::var(COPY_VARIABLE).is_ok_and(|name| name == project)
 }
 
-/// Gives the files the networks and volumes of the copy whose name they have, so that a one-off task joins those.
-pub fn isolate_like_copy(loaded: &mut Loaded) {
-    let name = loaded.project.name.clone();
+/// Gives the files the networks and volumes of the copy whose name they have, so that a one-off task joins those. The task does not
+/// wait for the services of the copy, which would replace them, or start one that the test has stopped.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn isolate_like_copy(loaded: &mut Loaded) -> Result<(), ProjectError> {
+    let project = &mut loaded.project;
+    let name = project.name.clone();
     // The start of the copy has reported the warnings.
-    isolate(&mut loaded.project, &Isolation { name: &name, published: &[], is_empty: &is_empty });
+    isolate(project, &Isolation { name: &name, published: &[], is_empty: &is_empty });
+    let containers = ProjectContainers::connect(&name).await?.list().await?;
+    // Only a service with a profile can be missing from the copy.
+    let optional = project.services.iter().filter(|(_, service)| !service.profiles.is_empty());
+    let mut missing = BTreeSet::from_iter(optional.map(|(name, _)| name.clone()));
+    missing.retain(|name| containers.iter().all(|container| container.service != *name));
+    for service in project.services.values_mut() {
+        service.depends_on.retain(|name, _| missing.contains(name));
+    }
+    Ok(())
 }
 
 fn is_empty(path: &Path) -> bool {

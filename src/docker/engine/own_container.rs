@@ -33,8 +33,7 @@ impl OwnContainer {
     /// # Errors
     /// The engine does not answer.
     pub async fn find(client: &Docker) -> Result<Option<Self>, EngineError> {
-        // Only Linux has this file, and only there can this process be in a container.
-        let Ok(mounts) = std::fs::read_to_string("/proc/self/mountinfo") else { return Ok(None) };
+        let mounts = mesita_os::processes::own_mounts();
         let Some(id) = container_id(&mounts) else { return Ok(None) };
         let Some(found) = if_present(client.read_container(id).await)? else { return Ok(None) };
         let merged = found.graph_driver.as_ref().and_then(|driver| driver.data.get("MergedDir"));

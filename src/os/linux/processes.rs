@@ -194,6 +194,12 @@ pub fn has_mount(pid: u32, name: &str) -> bool {
         && fs::read_to_string(format!("/proc/{pid}/mountinfo")).is_ok_and(|text| text.contains(name))
 }
 
+/// The mounts of this process, in the format of `mountinfo` (proc(5)). Empty if the system does not show them.
+#[must_use]
+pub fn own_mounts() -> String {
+    fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()
+}
+
 /// A link to the root directory of a process. `None` unless the process is in a control group whose name contains
 /// `group_name`.
 #[must_use]

@@ -104,6 +104,12 @@ pub fn has_mount(_pid: u32, _name: &str) -> bool {
     false
 }
 
+/// Empty: only Linux lists the mounts of a process.
+#[must_use]
+pub fn own_mounts() -> String {
+    String::new()
+}
+
 /// Always `None`, see [`is_in_cgroup`].
 #[must_use]
 pub fn root_of(_pid: u32, _group_name: &str) -> Option<PathBuf> {

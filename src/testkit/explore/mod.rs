@@ -150,11 +150,12 @@ async fn start_copies<'a>(
 
 /// Leaves out a service that only exists to be run by the command. As a part of the project, it would run the tests at the start.
 fn without_test_service(files: ProjectOptions, command: &[String]) -> Result<ProjectOptions, ProjectError> {
-    let services = files.load()?.project.services;
-    let Some(test) = test_service(command, |word| services.contains_key(word)) else { return Ok(files) };
-    if !could_be_job(&services[test]) {
+    let ComposeProject { services, disabled_services, .. } = files.load()?.project;
+    let test =
+        test_service(command, |word| services.contains_key(word) || disabled_services.contains_key(word));
+    let Some(test) = test.filter(|name| services.get(*name).is_some_and(could_be_job)) else {
         return Ok(files);
-    }
+    };
     // It stays if another service depends on it.
     Ok(files.services(services.keys().filter(|name| *name != test)))
 }

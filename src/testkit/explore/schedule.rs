@@ -12,8 +12,9 @@ use mesita_client::escape::plain;
 
 use super::ExploreOptions;
 use super::attempt::TrialRunner;
+use super::core::judge::Validity;
 use super::core::plan::{Plan, time_left};
-use super::core::results::{Exploration, TrialResult, Validity};
+use super::core::results::{Exploration, TrialResult};
 use super::core::trial::Trial;
 use crate::ProjectError;
 use crate::deployment::POLL_INTERVAL;

@@ -7,8 +7,10 @@ use std::cell::RefCell;
 use mesita_project::containers::LogRange;
 
 use super::attempt::{Attempt, TrialRunner};
-use super::core::judge::{Finding, FindingKind, Observation, is_slowed, judge, transient_failure, validity};
-use super::core::results::{Exploration, TrialResult, Validity, first_line};
+use super::core::judge::{
+    Finding, FindingKind, Observation, Validity, is_slowed, judge, transient_failure, validity,
+};
+use super::core::results::{Exploration, TrialResult, first_line};
 use super::core::run::Run;
 use super::core::timeline::{EntryKind, Timeline};
 use super::core::trial::{Effect, Trial};

@@ -103,9 +103,8 @@ pub(super) async fn run(arguments: Run, context: &Context) -> Result<Exit> {
 async fn prepare<'a>(arguments: &Run, streams: Streams, context: &'a Context) -> Result<PreparedRun<'a>> {
     let (named, command) = arguments.words.split_at(1);
     let mut loaded = context.load(named)?;
-    let is_of_test = mesita_testkit::is_copy(&loaded.project.name);
-    if is_of_test {
-        mesita_testkit::isolate_like_copy(&mut loaded);
+    if mesita_testkit::is_copy(&loaded.project.name) {
+        Box::pin(mesita_testkit::isolate_like_copy(&mut loaded)).await?;
     }
     let named = &[Box::pin(defining_service(arguments, &loaded, context)).await?];
     let one_off = OneOff {
@@ -127,8 +126,7 @@ async fn prepare<'a>(arguments: &Run, streams: Streams, context: &'a Context) ->
     };
     change_service(&mut loaded, &named[0], &changes, &context.request(named)?)?;
     let mut options = ApplyOptions {
-        // The copy of a test runs them already, unless the test has stopped them.
-        skips_dependencies: arguments.no_deps || is_of_test,
+        skips_dependencies: arguments.no_deps,
         ignores_orphans: std::env::var("COMPOSE_IGNORE_ORPHANS").is_ok_and(|text| truth(&text) == Some(true)),
         ..ApplyOptions::default()
     };

@@ -9,7 +9,6 @@ use serde::{Serialize, Serializer};
 
 use super::baseline::Baseline;
 use super::healing::worker_silence_limit;
-use super::results::Validity;
 use super::run::{Exchange, Overrun, Run, ServicePair};
 use super::trial::{Effect, Trial};
 
@@ -49,6 +48,23 @@ pub(crate) enum FindingKind {
     NoRecovery,
     Idle,
     Invariant,
+}
+
+/// Whether a trial without findings shows that the project copes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Validity {
+    Valid,
+    /// The fault did not begin, or has changed no packet.
+    HitNothing,
+    /// Something failed only once, or also without the fault.
+    Inconclusive,
+    /// The command was slow, and no request explains that. A timeout of its own may have hidden a hang.
+    Unjudged,
+    /// The command did not end under the fault, and its traffic cannot be read. It may hang, or only retry.
+    Overdue,
+    /// The trial could not be run.
+    Error,
 }
 
 /// A way in which the project fails.

@@ -4,7 +4,8 @@ use mesita_client::escape::plain;
 use serde_json::json;
 
 use super::html::{self, escaped};
-use super::results::{Exploration, TrialResult, Validity, Verdict};
+use super::judge::Validity;
+use super::results::{Exploration, TrialResult, Verdict};
 
 /// A test case of JUnit.
 struct TestCase {

@@ -6,7 +6,7 @@ use mesita_client::escape::{plain, shell_command};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::judge::Finding;
+use super::judge::{Finding, Validity};
 use super::run::ServicePair;
 use super::timeline::TimelineEntry;
 use super::trial::Trial;
@@ -51,23 +51,6 @@ pub struct TrialResult {
     pub(crate) reproduce: Vec<String>,
     /// That of the first attempt, if it has shown something new.
     pub(crate) timeline: Vec<TimelineEntry>,
-}
-
-/// Whether a trial without findings shows that the project copes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) enum Validity {
-    Valid,
-    /// The fault did not begin, or has changed no packet.
-    HitNothing,
-    /// Something failed only once, or also without the fault.
-    Inconclusive,
-    /// The command was slow, and no request explains that. A timeout of its own may have hidden a hang.
-    Unjudged,
-    /// The command did not end under the fault, and its traffic cannot be read. It may hang, or only retry.
-    Overdue,
-    /// The trial could not be run.
-    Error,
 }
 
 /// The result of a trial, from the best.

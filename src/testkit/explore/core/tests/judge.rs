@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use super::super::baseline::Baseline;
 use super::super::judge::{
-    Observation, control_length, damaged_services, fail_alike, has_recovered, is_slowed, judge,
+    Observation, Validity, control_length, damaged_services, fail_alike, has_recovered, is_slowed, judge,
     transient_failure, validity,
 };
 use super::super::plan::Plan;
-use super::super::results::Validity;
 use super::super::run::{Overrun, Run};
 use super::{NOTHING, USUAL, at, faulty, learned, links, observed, run, shop, texts, trial};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use mesita_base::time::Timestamp;
 
 use super::baseline::{Baseline, UsedLinks};
-use super::judge::{Finding, FindingKind, Observation, judge};
+use super::judge::{Finding, FindingKind, Observation, Validity, judge};
 use super::plan::Plan;
-use super::results::{Exploration, TrialResult, Validity};
+use super::results::{Exploration, TrialResult};
 use super::run::{Exchange, Recording, Run, ServicePair};
 use super::timeline::{EntryKind, TimelineEntry};
 use super::trial::Trial;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::super::graph::{BOX_HEIGHT, lay_out};
-use super::super::judge::{Finding, FindingKind};
-use super::super::results::{Exploration, TrialResult, Validity, Verdict, accepted_ids};
+use super::super::judge::{Finding, FindingKind, Validity};
+use super::super::results::{Exploration, TrialResult, Verdict, accepted_ids};
 use super::super::run::Run;
 use super::super::timeline::{EntryKind, Timeline, TimelinePart, fold};
 use super::super::trial::{Effect, Trial};
