@@ -3,67 +3,36 @@
 //!
 //! This crate performs no I/O.
 
-pub mod access;
-pub mod agent_names;
-pub mod archives;
-pub mod autoscaling;
-pub mod backup_policy;
-mod backup_stores;
-pub mod cluster_backups;
-pub mod cluster_documents;
+// The crate `mesita` exports all of this one, so a new internal message belongs in `mesita-messages`.
+// The private modules group the files by subject. Each file's public path is directly below the crate.
+mod cluster;
 pub mod config;
-pub mod copies;
-pub mod cron;
-pub mod deploy_policy;
-pub mod discovery;
-pub mod docker;
-pub mod documents;
-#[doc(hidden)]
-pub mod dumps;
 mod error;
-pub mod faults;
-pub mod fetch;
-#[doc(hidden)]
-pub mod forwarding;
-pub mod history;
-pub mod host_power;
-pub mod http_names;
-pub mod ingress;
 pub mod interfaces;
-pub mod jobs;
-pub mod kept_container;
-pub mod legacy_json;
-pub mod maintenance;
 pub mod marathon;
-pub mod mesos_duration;
-pub mod metrics;
-pub mod migration;
-pub mod negotiate;
-pub mod network_ranges;
-pub mod node_health;
-pub mod offer_sample;
-pub mod one_off;
-pub mod output_times;
-pub mod page;
-pub mod project_scope;
-pub mod projects;
-pub mod quota;
-pub mod recordio;
-#[doc(hidden)]
-pub mod release_inputs;
-pub mod releases;
-pub mod replicas;
+mod mesos;
+mod network;
 pub mod resources;
-pub mod retention;
-pub mod secrets;
-pub mod service_names;
-pub mod task_exit;
-pub mod task_labels;
-pub mod tasks;
-pub mod transfers;
-pub mod validate;
-pub mod volume_orders;
-pub mod volume_record;
+mod security;
+mod services;
+mod task;
+mod volumes;
 
+pub use cluster::{
+    agent_names, cluster_documents, faults, history, http_names, migration, node_health, page,
+};
 pub use error::ApiError;
 pub use mesita_proto::{agent_protocol, binary, json, pieces, registry, service, v1};
+pub use mesos::{
+    documents, legacy_json, maintenance, mesos_duration, metrics, negotiate, offer_sample, quota, recordio,
+    tasks, validate,
+};
+pub use network::{discovery, forwarding, ingress, network_ranges, service_names};
+pub use security::{access, host_power, project_scope, secrets};
+pub use services::{
+    archives, autoscaling, cron, deploy_policy, jobs, one_off, projects, release_inputs, releases, replicas,
+};
+pub use task::{docker, fetch, kept_container, output_times, task_exit, task_labels};
+pub use volumes::{
+    backup_policy, cluster_backups, copies, dumps, retention, transfers, volume_orders, volume_record,
+};

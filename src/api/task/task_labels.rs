@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::discovery::{NETWORK_SCOPE, ProjectService};
-use super::docker::{is_name, is_own_label};
-use super::v1;
 use crate::copies::{VOLUME_CLAIMS, VolumeClaim};
 use crate::deploy_policy::{DEPLOY_POLICY, DeployPolicy};
+use crate::discovery::{NETWORK_SCOPE, ProjectService};
+use crate::docker::{is_name, is_own_label};
 use crate::kept_container::{
     CONTAINER_COUNT, CONTAINER_NUMBER, EngineHealthCheck, HOOKS, Hooks, KEPT_CONTAINER, KeptContainer,
 };
+use crate::v1;
 
 /// Label of a task: settings of its health check, as JSON ([`HealthSettings`]).
 pub const HEALTH: &str = "mesita/health";

@@ -1,6 +1,6 @@
 //! Content negotiation of the Mesos APIs: `Content-Type` and `Accept` choose between JSON and protobuf.
 
-use super::json::{Json, to_string};
+use crate::json::{Json, to_string};
 
 /// The encoding of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

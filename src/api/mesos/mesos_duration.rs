@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::ApiError;
-use super::v1::DurationInfo;
+use crate::ApiError;
+use crate::v1::DurationInfo;
 
 /// The units and their length in nanoseconds, the longest first.
 const UNITS: [(u64, &str); 8] = [

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::backup_stores::{BackupFile, BackupStore, Bucket, DUMP_SUFFIX, ENCRYPTED_SUFFIX};
+pub use super::backup_stores::{BackupFile, BackupStore, Bucket, DUMP_SUFFIX, ENCRYPTED_SUFFIX};
 use crate::cluster_backups::ClusterBackup;
 use crate::copies::Stamp;
 use crate::jobs::Time;

@@ -2,8 +2,8 @@
 
 use mesita_base::id::FrameworkId;
 
-use super::secrets::container_without_values;
-use super::v1::{self, TaskState as State};
+use crate::secrets::container_without_values;
+use crate::v1::{self, TaskState as State};
 
 /// Environment variable of a task. With the value `true`, its agent keeps all output until one client has read it, and
 /// the task waits for that client. The container loggers of Mesos take their settings from such variables, too.

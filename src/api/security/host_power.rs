@@ -11,13 +11,13 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
-use super::discovery::VIP_PREFIX;
-use super::docker::{MountSource, Parameter};
-use super::kept_container::{HOOKS, Hooks, KEPT_CONTAINER};
-use super::marathon::{App, LinuxInfo, Pod, Volume};
-use super::task_labels::{self, NETWORKS};
-use super::v1::offer::operation::Type as OperationType;
-use super::v1::{self, scheduler};
+use crate::discovery::VIP_PREFIX;
+use crate::docker::{MountSource, Parameter};
+use crate::kept_container::{HOOKS, Hooks, KEPT_CONTAINER};
+use crate::marathon::{App, LinuxInfo, Pod, Volume};
+use crate::task_labels::{self, NETWORKS};
+use crate::v1::offer::operation::Type as OperationType;
+use crate::v1::{self, scheduler};
 
 /// Beginning of the ids of frameworks that callers in containers have created. They can subscribe as no other one.
 pub const FRAMEWORK_PREFIX: &str = "container-";

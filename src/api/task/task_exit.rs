@@ -1,6 +1,6 @@
 //! How the process of a task ended. Mesos has no field for that, so agents write it into labels of the last status.
 
-use super::v1;
+use crate::v1;
 
 /// Label of a task status: the exit status of the process.
 const EXIT_CODE: &str = "mesita.exit-code";

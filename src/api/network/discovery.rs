@@ -10,9 +10,9 @@ use mesita_base::id::{AgentId, FrameworkId, NodeId, TaskId};
 pub use mesita_base::port::{Port, Protocol};
 use serde::Serialize;
 
-use super::ingress::{IngressState, TaskIngress};
-use super::replicas::{Replica, Role};
-use super::service_names::NetworkNames;
+use crate::ingress::{IngressState, TaskIngress};
+use crate::replicas::{Replica, Role};
+use crate::service_names::NetworkNames;
 
 /// Identifies a task. Tasks of two frameworks can have the same id.
 pub type TaskKey = (FrameworkId, TaskId);

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::discovery::ProjectService;
-use super::docker::Parameter;
-use super::task_labels::ServiceNames;
+use crate::discovery::ProjectService;
+use crate::docker::Parameter;
+use crate::task_labels::ServiceNames;
 
 /// The names of a service in each network that it joins.
 pub type NetworkNames = BTreeMap<String, BTreeSet<String>>;

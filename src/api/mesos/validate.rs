@@ -1,8 +1,8 @@
 //! Checks the form of calls before they are handled. A malformed call is answered with 400 (Mesos scheduler and
 //! operator APIs).
 
-use super::ApiError;
-use super::v1::{self, agent, executor, master, scheduler};
+use crate::ApiError;
+use crate::v1::{self, agent, executor, master, scheduler};
 
 fn invalid<T>(text: impl Into<String>) -> Result<T, ApiError> {
     Err(ApiError::Invalid(text.into()))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup_stores::{BackupStore, Bucket};
+use super::backup_stores::{BackupStore, Bucket};
 use crate::jobs::Time;
 use crate::retention::Retention;
 

@@ -6,9 +6,9 @@
 
 use std::fmt;
 
-use super::v1;
-use super::v1::environment::variable::Type as VariableType;
-use super::v1::secret::Type;
+use crate::v1;
+use crate::v1::environment::variable::Type as VariableType;
+use crate::v1::secret::Type;
 
 /// Path of the secrets API of DC/OS. The name of a secret follows it.
 pub const SECRETS_PATH: &str = "/secrets/v1/secret/default";

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use super::docker::repository;
+use crate::docker::repository;
 
 /// Host paths below this one are files in archives. No machine has this directory.
 pub const SNAPSHOTS: &str = "/mesita-snapshots/";

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::http_names::{AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, SESSIONS_PATH};
-use super::project_scope::ProjectScope;
-use super::secrets::SECRETS_PATH;
-use super::{jobs, projects, v1};
+use crate::http_names::{AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, SESSIONS_PATH};
+use crate::project_scope::ProjectScope;
+use crate::secrets::SECRETS_PATH;
+use crate::{jobs, projects, v1};
 
 /// How the caller of an agent's executor API proves who it is.
 #[derive(Clone, PartialEq, Eq)]

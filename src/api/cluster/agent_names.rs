@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use mesita_base::address::host_port;
 
-use super::deploy_policy::node_attributes;
-use super::v1;
+use crate::deploy_policy::node_attributes;
+use crate::v1;
 
 /// The name of the node among the attributes of its agent. Agents of `mesita dev` and of earlier versions have none.
 #[must_use]

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::negotiate::Encoding;
-use super::page::PageDocument;
-use super::v1::master::call::Type as CallType;
+use crate::negotiate::Encoding;
+use crate::page::PageDocument;
+use crate::v1::master::call::Type as CallType;
 
 /// Number of tasks in `/tasks` if the request has no limit, as in Mesos.
 const DEFAULT_TASK_LIMIT: usize = 100;

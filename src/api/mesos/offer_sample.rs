@@ -4,8 +4,8 @@
 //! a scalar resource named [`RESOURCE_NAME`]. The next REVIVE then brings offers from that many agents at once. The
 //! other agents follow with another REVIVE, or after the allocation interval.
 
-use super::v1;
-use super::v1::scheduler::call;
+use crate::v1;
+use crate::v1::scheduler::call;
 
 /// The name of the resource whose amount is the number of agents.
 pub const RESOURCE_NAME: &str = "mesita_offer_sample";

@@ -1,0 +1,12 @@
+//! The data of services: copies of volumes, their transfers, and backups.
+
+pub mod backup_policy;
+mod backup_stores;
+pub mod cluster_backups;
+pub mod copies;
+#[doc(hidden)]
+pub mod dumps;
+pub mod retention;
+pub mod transfers;
+pub mod volume_orders;
+pub mod volume_record;
