@@ -25,11 +25,11 @@ use tokio::sync::{mpsc, watch};
 use super::cluster_link::{ClusterLink, MasterConnection};
 use super::containerizers::{fakes, start_containerizers};
 use super::damage::{Copies, explain_store};
+use super::fault_hooks::network::{FaultyLeaderConnection, Part};
 use super::master::Environment;
 use super::metrics::MeasuredParts;
 use super::ports::PortBlock;
 use super::start::{grace_skipped, serve};
-use super::wires::{FaultyLeaderConnection, Part};
 use super::{StartError, flags, listen};
 
 /// How long the remaining containers of an agent may take to end after the agent has stopped.

@@ -12,11 +12,11 @@ use mesita_base::spawn::BackgroundJobs;
 use mesita_network::proxy::run::Handle as Proxy;
 
 use super::error::StartError;
+use super::fault_hooks::network::FaultyNetwork;
 #[cfg(feature = "tls")]
 use super::listen;
 use super::master::{Environment, RunningMaster};
 use super::traffic::Traffic;
-use super::wires::FaultyNetwork;
 #[cfg(feature = "tls")]
 use crate::membership::{ApiTokens, LeaderFromAgentNode, TokenSource};
 

@@ -8,7 +8,7 @@ use mesita_agent::containerizer::ContainerizerError;
 use mesita_registry::run::RegistryError;
 use mesita_storage::StoreError;
 
-use super::wires::Part;
+use super::fault_hooks::network::Part;
 use crate::membership::MembershipError;
 
 /// Why a node did not start.

@@ -17,9 +17,7 @@ mod damage;
 mod data;
 mod dns;
 mod error;
-mod fault_api;
-mod fault_injector;
-mod faults;
+mod fault_hooks;
 mod flags;
 mod in_process_leader;
 mod journal;
@@ -42,14 +40,14 @@ mod start;
 #[cfg(feature = "tls")]
 mod tls_api;
 mod traffic;
-mod wires;
 #[cfg(feature = "tls")]
 mod worker_node;
 #[cfg(all(test, feature = "tls"))]
 mod worker_tests;
 
 pub use error::StartError;
-pub use fault_injector::FaultInjector;
+pub use fault_hooks::injector::FaultInjector;
+pub use fault_hooks::network::Part;
 pub use journal::{Event, Journal, What};
 pub use leftovers::{ClosedStores, DirectoryUse, reap_directories, reap_processes};
 #[cfg(feature = "tls")]
@@ -57,4 +55,3 @@ pub use listen::kept_address;
 pub use listen::{Addresses, BoundListeners, may_use_port};
 pub use sessions::find_task;
 pub use start::{Failure, Node};
-pub use wires::Part;

@@ -101,7 +101,7 @@ impl Environment {
             (NodeSessions::new(directory.clone(), config.docker.privileged), Arc::new(SharedParts::new(dns)));
         Ok(Self {
             own_cluster: Arc::new(mesita_server::OwnCluster::new(data.root())),
-            injected_faults: super::fault_api::of_node(&config, &data, &leading, &journal),
+            injected_faults: super::fault_hooks::api::of_node(&config, &data, &leading, &journal),
             data,
             cluster_id: Rng::new(rand::random()).uuid().to_string(),
             master_group: MasterGroup::of(config.masters),

@@ -20,9 +20,9 @@ use mesita_registry::run::{Link, Others, Registry, RegistryConfig};
 use tokio::sync::watch;
 
 use super::error::StartError;
+use super::fault_hooks::network::id_of;
 use super::listen;
 use super::master::Environment;
-use super::wires::id_of;
 #[cfg(feature = "tls")]
 use crate::membership::{ApiTokens, LocalApis, PeerEndpoint, SecretKeyExchange, TokenSource, warn_if_open};
 

@@ -18,14 +18,14 @@ use super::cluster_link;
 use super::data::Data;
 use super::dns::Dns;
 use super::error::StartError;
-use super::fault_injector::{FaultInjector, FaultTarget};
+use super::fault_hooks::injector::{FaultInjector, FaultTarget};
+use super::fault_hooks::network::{FaultyNetwork, Part};
 use super::journal::What;
 use super::leftovers::end_orphaned_tasks;
 use super::listen::{self, Addresses, BoundListeners};
 use super::master::{Environment, RunningMaster};
 use super::ordered_stop::end_in_order;
 use super::traffic::Traffic;
-use super::wires::{FaultyNetwork, Part};
 
 /// Interval between checks that every agent has registered.
 const AGENTS_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -475,7 +475,7 @@ impl Node {
 
 /// Opens the data directory of a node.
 fn open_data(config: &NodeConfig) -> Result<Data, StartError> {
-    let faults = super::faults::read(config.fault.as_deref())?;
+    let faults = super::fault_hooks::disk::read(config.fault.as_deref())?;
     let data = Data::open(config, faults)?;
     if config.masters > 0 || config.peers.is_none() {
         data.check_master_count(config.masters)?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use mesita_storage::{Fault, FaultKind, Faults};
 use serde::Deserialize;
 
-use super::StartError;
+use crate::StartError;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,7 +45,7 @@ enum Kind {
 }
 
 /// Reads the faults from the file at `path`. Without a file there are none.
-pub(super) fn read(path: Option<&Path>) -> Result<Faults, StartError> {
+pub(crate) fn read(path: Option<&Path>) -> Result<Faults, StartError> {
     let faults = Faults::default();
     let Some(path) = path else { return Ok(faults) };
     let failed = |problem: String| StartError::Faults { path: path.to_owned(), problem };

@@ -8,26 +8,26 @@ use mesita_agent::containerizer::FakeContainerizer;
 use mesita_base::clock::SystemClock;
 use mesita_storage::{Fault, Faults};
 
-use super::journal::Journal;
-use super::wires::{FaultyNetwork, Part};
+use super::network::{FaultyNetwork, Part};
+use crate::journal::Journal;
 
 /// The disk and the clock of one part.
 #[derive(Clone, Debug)]
-pub(super) struct FaultTarget {
+pub(crate) struct FaultTarget {
     /// The name of its store, to which disk faults refer.
-    pub(super) store: String,
-    pub(super) clock: Arc<SystemClock>,
+    pub(crate) store: String,
+    pub(crate) clock: Arc<SystemClock>,
 }
 
 /// Injects faults into connections, disks and clocks. Clones act on the same cluster.
 #[derive(Clone, Debug)]
 pub struct FaultInjector {
-    pub(super) network: FaultyNetwork,
-    pub(super) faults: Faults,
-    pub(super) parts: BTreeMap<Part, FaultTarget>,
+    pub(crate) network: FaultyNetwork,
+    pub(crate) faults: Faults,
+    pub(crate) parts: BTreeMap<Part, FaultTarget>,
     /// Containerizers that only pretend to run tasks, with the numbers of their agents.
-    pub(super) fakes: Vec<(usize, Arc<FakeContainerizer>)>,
-    pub(super) journal: Journal,
+    pub(crate) fakes: Vec<(usize, Arc<FakeContainerizer>)>,
+    pub(crate) journal: Journal,
 }
 
 impl FaultInjector {

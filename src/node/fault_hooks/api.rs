@@ -8,14 +8,14 @@ use mesita_api::config::{Executor, NodeConfig};
 use mesita_api::faults::NumberedAgent;
 use mesita_faults::{FaultTarget, InjectedFaults, LinkFaults};
 
-use super::StartError;
-use super::agents::Agents;
-use super::data::Data;
-use super::in_process_leader::InProcessLeader;
-use super::journal::{Journal, What};
+use crate::StartError;
+use crate::agents::Agents;
+use crate::data::Data;
+use crate::in_process_leader::InProcessLeader;
+use crate::journal::{Journal, What};
 
 /// `None` for a node that other machines can join, because it may serve production.
-pub(super) fn of_node(
+pub(crate) fn of_node(
     config: &NodeConfig,
     data: &Data,
     leading: &InProcessLeader,

@@ -18,8 +18,8 @@ use mesita_consensus::memory_network::Hub;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::in_process_leader::InProcessLeader;
-use super::journal::Journal;
+use crate::in_process_leader::InProcessLeader;
+use crate::journal::Journal;
 
 /// Messages that one connection may have on their way in one direction.
 const MAX_IN_TRANSIT: usize = 1_024;
@@ -53,7 +53,7 @@ impl fmt::Display for Part {
 }
 
 /// The node id of a master in one process, from its number.
-pub(super) fn id_of(number: usize) -> Option<NodeId> {
+pub(crate) fn id_of(number: usize) -> Option<NodeId> {
     u64::try_from(number + 1).ok().and_then(NodeId::new)
 }
 
@@ -71,19 +71,19 @@ struct NetworkFaults {
 
 /// The network between all parts, with its faults. Clones share them.
 #[derive(Clone, Debug)]
-pub(super) struct FaultyNetwork {
+pub(crate) struct FaultyNetwork {
     faults: watch::Sender<NetworkFaults>,
     /// Connects several masters.
     hub: Option<Hub>,
 }
 
 impl FaultyNetwork {
-    pub(super) fn new(hub: Option<Hub>) -> Self {
+    pub(crate) fn new(hub: Option<Hub>) -> Self {
         Self { faults: watch::channel(NetworkFaults::default()).0, hub }
     }
 
     /// Blocks messages from one part to another, in this direction only.
-    pub(super) fn cut(&self, from: Part, to: Part) {
+    pub(crate) fn cut(&self, from: Part, to: Part) {
         if let (Some(hub), Part::Master(from), Part::Master(to)) = (&self.hub, from, to)
             && let (Some(from), Some(to)) = (id_of(from), id_of(to))
         {
@@ -93,7 +93,7 @@ impl FaultyNetwork {
     }
 
     /// Delays every message by this duration.
-    pub(super) fn delay(&self, delay: Duration) {
+    pub(crate) fn delay(&self, delay: Duration) {
         if let Some(hub) = &self.hub {
             hub.delay(delay);
         }
@@ -101,7 +101,7 @@ impl FaultyNetwork {
     }
 
     /// Undoes every cut and delay.
-    pub(super) fn heal(&self) {
+    pub(crate) fn heal(&self) {
         if let Some(hub) = &self.hub {
             hub.heal();
         }
@@ -168,11 +168,11 @@ async fn until_healed(faults: &mut watch::Receiver<NetworkFaults>, path: (Part, 
 }
 
 /// Connects an agent to the leading master through a network with faults.
-pub(super) struct FaultyLeaderConnection {
-    pub(super) agent: usize,
-    pub(super) leading: InProcessLeader,
-    pub(super) network: FaultyNetwork,
-    pub(super) journal: Journal,
+pub(crate) struct FaultyLeaderConnection {
+    pub(crate) agent: usize,
+    pub(crate) leading: InProcessLeader,
+    pub(crate) network: FaultyNetwork,
+    pub(crate) journal: Journal,
 }
 
 #[async_trait]
