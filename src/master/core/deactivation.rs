@@ -128,7 +128,7 @@ impl Master {
         }
         // This cannot fail, because the registry has applied the same change to the same state.
         let applied = change.apply(self.agents.deactivation(agent_id), now.wall);
-        let deactivation = applied.map_err(|problem| ApiError::Internal(problem.to_owned()))?;
+        let deactivation = applied.map_err(|problem| ApiError::Internal(problem.to_string()))?;
         self.agents.set_deactivation(agent_id, deactivation);
         self.update_activation(agent_id, now, effects);
         let agent = self.agents.get(agent_id);

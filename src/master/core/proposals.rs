@@ -68,7 +68,7 @@ impl Master {
 
     pub(super) fn committed(&mut self, seq: u64, reply: &Reply, now: Now, effects: &mut Vec<Effect>) {
         let refused = match reply {
-            Reply::Refused(reason) => Some(reason.clone()),
+            Reply::Refused(reason) => Some(reason.to_string()),
             _ => None,
         };
         match self.proposals.pending.remove(&seq) {

@@ -35,7 +35,7 @@ impl ArchiveUploads {
     async fn record(&self, change: ImageChange) -> Result<(), ApiError> {
         let change = Change::Service(Command::Images(change));
         self.registry.record(change, self.clock.now().wall).await.map_err(|error| match error {
-            RecordError::Refused(reason) => ApiError::Conflict(reason),
+            RecordError::Refused(reason) => ApiError::Conflict(reason.to_string()),
             RecordError::Lost(error) => ApiError::Unavailable(error.to_string()),
         })
     }

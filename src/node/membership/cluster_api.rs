@@ -77,7 +77,7 @@ impl ClusterOperations {
 
     async fn record(&self, change: Change) -> Result<(), ApiError> {
         self.registry.record(change, self.clock.now().wall).await.map_err(|error| match error {
-            RecordError::Refused(reason) => ApiError::Conflict(reason),
+            RecordError::Refused(reason) => ApiError::Conflict(reason.to_string()),
             RecordError::Lost(error) => unavailable(error),
         })
     }

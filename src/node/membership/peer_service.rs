@@ -83,7 +83,7 @@ impl PeerService {
 
     async fn record(&self, change: Change) -> Result<(), PeerRefusal> {
         self.registry.record(change, self.clock.now().wall).await.map_err(|error| match error {
-            RecordError::Refused(reason) => PeerRefusal::Refused(reason),
+            RecordError::Refused(reason) => PeerRefusal::Refused(reason.to_string()),
             RecordError::Lost(error) => PeerRefusal::Unavailable(error.to_string()),
         })
     }
@@ -155,7 +155,7 @@ impl PeerService {
         if state.has_joined(join_request_digest) {
             return Ok(());
         }
-        token.check(now).map_err(|reason| PeerRefusal::Refused(reason.to_owned()))?;
+        token.check(now).map_err(|reason| PeerRefusal::Refused(reason.to_string()))?;
         if state.master(id).is_some() || state.agents().any(|(_, agent)| agent.node == Some(id)) {
             return joined_before();
         }

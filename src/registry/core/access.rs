@@ -6,8 +6,10 @@ use mesita_api::access::{ADMIN, Permissions};
 use mesita_api::registry as wire;
 use mesita_base::time::Timestamp;
 
+use super::refusal::Refusal;
+
 /// Maximum number of API tokens.
-const MAX_API_TOKENS: usize = 1_000;
+pub(super) const MAX_API_TOKENS: usize = 1_000;
 /// Maximum length of a token's name.
 const MAX_NAME_LENGTH: usize = 63;
 
@@ -135,7 +137,7 @@ pub(super) struct ApiAccess {
 }
 
 impl ApiAccess {
-    pub(super) fn apply(&mut self, change: AccessChange, now: Timestamp) -> Result<(), String> {
+    pub(super) fn apply(&mut self, change: AccessChange, now: Timestamp) -> Result<(), Refusal> {
         match change {
             AccessChange::PutToken { name, token } => self.put(name, token, now),
             AccessChange::RemoveToken { name } => self.remove(&name),
@@ -146,20 +148,20 @@ impl ApiAccess {
         }
     }
 
-    fn put(&mut self, name: String, token: ApiToken, now: Timestamp) -> Result<(), String> {
+    fn put(&mut self, name: String, token: ApiToken, now: Timestamp) -> Result<(), Refusal> {
         self.tokens.retain(|_, token| token.is_valid(now));
         if self.tokens.contains_key(&name) {
-            return Err(format!("there is a token {name}; revoke it first, or choose another name"));
+            return Err(Refusal::ApiTokenExists(name));
         }
         if self.tokens.len() >= MAX_API_TOKENS {
-            return Err(format!("there are {MAX_API_TOKENS} API tokens; revoke some of them"));
+            return Err(Refusal::TooManyApiTokens);
         }
         self.tokens.insert(name, token);
         Ok(())
     }
 
-    fn remove(&mut self, name: &str) -> Result<(), String> {
-        let unknown = || format!("there is no token {name}; mesita cluster token ls lists them");
+    fn remove(&mut self, name: &str) -> Result<(), Refusal> {
+        let unknown = || Refusal::UnknownApiToken(name.to_owned());
         self.tokens.remove(name).map(drop).ok_or_else(unknown)
     }
 }

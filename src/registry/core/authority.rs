@@ -9,6 +9,7 @@ use mesita_base::id::NodeId;
 
 use super::command::DecodeError;
 use super::masters::node_id;
+use super::refusal::Refusal;
 
 /// The certificate authority of the cluster: it signs the certificates of nodes.
 #[derive(Clone, PartialEq, Eq)]
@@ -101,17 +102,15 @@ impl Replacement {
         self.confirmed.contains(&id)
     }
 
-    pub(super) fn certify(&mut self, id: NodeId, key_digest: Vec<u8>) -> Result<(), String> {
+    pub(super) fn certify(&mut self, id: NodeId, key_digest: Vec<u8>) -> Result<(), Refusal> {
         if self.certified.get(&id).is_some_and(|known| *known != key_digest) {
-            return Err(format!(
-                "another key already has a new certificate for the node {id}. If this node did not request it, an attacker has the key of the replaced authority. Remove the node with mesita cluster remove, and let it join again with an empty data directory"
-            ));
+            return Err(Refusal::CertifiedOtherKey(id));
         }
         self.certified.insert(id, key_digest);
         Ok(())
     }
 
-    pub(super) fn confirm(&mut self, id: NodeId) -> Result<(), String> {
+    pub(super) fn confirm(&mut self, id: NodeId) -> Result<(), Refusal> {
         self.confirmed.insert(id);
         Ok(())
     }

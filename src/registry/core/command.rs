@@ -13,6 +13,7 @@ use super::deactivation::{self, DeactivationChange};
 use super::joining::{TokenEntry, token_from_wire, token_to_wire};
 use super::maintenance::MaintenanceChange;
 use super::masters::{MasterEntry, node_id, optional_node};
+use super::refusal::Refusal;
 use super::sharing::SharingChange;
 use super::{KNOWS_MASTERS, VERSION};
 
@@ -163,7 +164,7 @@ pub enum Reply {
     /// The command changed the state.
     Done,
     /// The command does not fit the state, and changed nothing.
-    Refused(String),
+    Refused(Refusal),
     /// The reply of the service framework's state.
     Service(mesita_definitions::Reply),
 }

@@ -8,6 +8,7 @@ use mesita_base::id::AgentId;
 use mesita_base::time::Timestamp;
 
 use super::command::{Change, DecodeError};
+use super::refusal::Refusal;
 
 /// How an operator keeps an agent out of use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +106,7 @@ impl DeactivationChange {
         self,
         present: Option<Deactivation>,
         time: Timestamp,
-    ) -> Result<Option<Deactivation>, &'static str> {
+    ) -> Result<Option<Deactivation>, Refusal> {
         match (self, present) {
             (Self::Deactivate, present) => Ok(present.or(Some(Deactivation::TasksContinue))),
             (Self::MoveServices { .. }, Some(Deactivation::Drain(_))) => Ok(present),
@@ -117,10 +118,10 @@ impl DeactivationChange {
             (Self::FinishDrain, Some(Deactivation::Drain(drain))) if !drain.mark_gone => {
                 Ok(Some(Deactivation::Drain(Drain { is_finished: true, ..drain })))
             }
-            (Self::FinishDrain, _) => Err("the agent is not being drained"),
-            (Self::Reactivate, None) => Err("Agent is not deactivated"),
+            (Self::FinishDrain, _) => Err(Refusal::NotDraining),
+            (Self::Reactivate, None) => Err(Refusal::NotDeactivated),
             (Self::Reactivate, Some(Deactivation::Drain(Drain { is_finished: false, .. }))) => {
-                Err("the agent is still DRAINING: wait until it is DRAINED")
+                Err(Refusal::StillDraining)
             }
             (Self::Reactivate, Some(_)) => Ok(None),
         }

@@ -6,9 +6,10 @@ use mesita_api::registry as wire;
 use mesita_base::time::Timestamp;
 
 use super::authority::{Authority, AuthorityChange, Replacement};
+use super::refusal::Refusal;
 
 /// Maximum number of join tokens.
-const MAX_JOIN_TOKENS: usize = 1_000;
+pub(super) const MAX_JOIN_TOKENS: usize = 1_000;
 /// The registry remembers this many nodes that joined last, in case they repeat their request.
 const MAX_REMEMBERED_JOINS: usize = 100;
 
@@ -30,12 +31,12 @@ impl TokenEntry {
     ///
     /// # Errors
     /// The token has expired or was used.
-    pub fn check(&self, now: Timestamp) -> Result<(), &'static str> {
+    pub fn check(&self, now: Timestamp) -> Result<(), Refusal> {
         if self.expires.is_some_and(|expires| expires <= now) {
-            return Err("the join token has expired; make a new one with mesita cluster join-token");
+            return Err(Refusal::ExpiredJoinToken);
         }
         if self.spent {
-            return Err("the join token was used; make a new one with mesita cluster join-token");
+            return Err(Refusal::SpentJoinToken);
         }
         Ok(())
     }
@@ -53,31 +54,29 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    pub(super) fn set_authority(&mut self, authority: Authority) -> Result<(), String> {
+    pub(super) fn set_authority(&mut self, authority: Authority) -> Result<(), Refusal> {
         if self.authority.is_some() {
-            return Err("the cluster has an authority".to_owned());
+            return Err(Refusal::AuthorityExists);
         }
         self.authority = Some(authority);
         Ok(())
     }
 
-    pub(super) fn change_authority(&mut self, change: AuthorityChange) -> Result<(), String> {
+    pub(super) fn change_authority(&mut self, change: AuthorityChange) -> Result<(), Refusal> {
         match (change, &mut self.replacement) {
             (AuthorityChange::Replace { replaced, .. }, _)
                 if self.authority.as_ref().is_none_or(|now| now.certificate != replaced.certificate) =>
             {
-                Err("the authority to be replaced is not the cluster's".to_owned())
+                Err(Refusal::OtherAuthority)
             }
-            (AuthorityChange::Replace { .. }, Some(_)) => {
-                Err("the authority is being replaced already".to_owned())
-            }
+            (AuthorityChange::Replace { .. }, Some(_)) => Err(Refusal::ReplacementRuns),
             (AuthorityChange::Replace { authority, replaced }, None) => {
                 self.authority = Some(authority);
                 self.replacement = Some(Replacement::new(replaced));
                 self.tokens.clear();
                 Ok(())
             }
-            (_, None) => Err("the authority is not being replaced".to_owned()),
+            (_, None) => Err(Refusal::NoReplacement),
             (AuthorityChange::Certify { id, key_digest }, Some(replacement)) => {
                 replacement.certify(id, key_digest)
             }
@@ -94,17 +93,17 @@ impl Joining {
         digest: Vec<u8>,
         entry: TokenEntry,
         now: Timestamp,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refusal> {
         self.tokens.retain(|_, entry| entry.expires.is_none_or(|expires| expires > now));
         if self.tokens.len() >= MAX_JOIN_TOKENS && !self.tokens.contains_key(&digest) {
-            return Err(format!("there are {MAX_JOIN_TOKENS} join tokens; let some of them expire"));
+            return Err(Refusal::TooManyJoinTokens);
         }
         self.tokens.insert(digest, entry);
         Ok(())
     }
 
-    pub(super) fn spend(&mut self, digest: &[u8], now: Timestamp) -> Result<(), String> {
-        let entry = self.tokens.get_mut(digest).ok_or("the join token is not known")?;
+    pub(super) fn spend(&mut self, digest: &[u8], now: Timestamp) -> Result<(), Refusal> {
+        let entry = self.tokens.get_mut(digest).ok_or(Refusal::UnknownJoinToken)?;
         entry.check(now)?;
         entry.spent = entry.once;
         Ok(())

@@ -7,6 +7,7 @@ use mesita_base::address::is_loopback;
 use mesita_base::id::NodeId;
 
 use super::command::DecodeError;
+use super::refusal::Refusal;
 
 /// The registry remembers at most this many removed nodes, so that it can refuse them.
 const MAX_REMOVED_NODES: usize = 1_000;
@@ -80,20 +81,20 @@ pub(super) struct Masters {
 }
 
 impl Masters {
-    pub(super) fn put(&mut self, masters: Vec<(NodeId, MasterEntry)>) -> Result<(), String> {
+    pub(super) fn put(&mut self, masters: Vec<(NodeId, MasterEntry)>) -> Result<(), Refusal> {
         if let Some((id, _)) = masters.iter().find(|(id, _)| self.removed.contains(id)) {
-            return Err(format!("the master {id} was removed from the cluster"));
+            return Err(Refusal::RemovedMaster(*id));
         }
         self.present.extend(masters);
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, id: NodeId) -> Result<(), String> {
+    pub(super) fn remove(&mut self, id: NodeId) -> Result<(), Refusal> {
         if !self.present.contains_key(&id) {
-            return Err(format!("the master {id} is not known"));
+            return Err(Refusal::UnknownMaster(id));
         }
         if self.present.len() == 1 {
-            return Err(format!("the master {id} is the last one"));
+            return Err(Refusal::LastMaster(id));
         }
         self.present.remove(&id);
         self.refuse(id);

@@ -12,6 +12,7 @@ mod deactivation;
 mod joining;
 mod maintenance;
 mod masters;
+mod refusal;
 mod sharing;
 mod state;
 #[cfg(test)]
@@ -25,6 +26,7 @@ pub use deactivation::{Deactivation, DeactivationChange, Drain};
 pub use joining::TokenEntry;
 pub use maintenance::{Maintenance, MaintenanceChange};
 pub use masters::MasterEntry;
+pub use refusal::Refusal;
 pub use sharing::{Sharing, SharingChange};
 pub use state::{AgentEntry, FrameworkEntry, MAX_REMOVED_FRAMEWORKS, Standing, State};
 

@@ -21,6 +21,7 @@ use super::deactivation::{Deactivation, DeactivationChange};
 use super::joining::{Joining, TokenEntry};
 use super::maintenance::Maintenance;
 use super::masters::{MasterEntry, Masters};
+use super::refusal::Refusal;
 use super::sharing::Sharing;
 use super::{KNOWS_API_TOKENS, RECORDS_COPIES, VERSION};
 
@@ -238,8 +239,7 @@ impl State {
         self.try_apply(command).unwrap_or_else(Reply::Refused)
     }
 
-    /// The error is the reason for a refusal.
-    fn try_apply(&mut self, command: Command) -> Result<Reply, String> {
+    fn try_apply(&mut self, command: Command) -> Result<Reply, Refusal> {
         let time = command.time;
         match command.change {
             Change::CreateCluster { cluster_id, version } => self.create(cluster_id, version)?,
@@ -269,21 +269,17 @@ impl State {
                 self.join(&token, join_request_digest, master, time)?
             }
             Change::Access(change) => Arc::make_mut(&mut self.access).apply(change, time)?,
-            Change::Sharing(change) => {
-                Arc::make_mut(&mut self.sharing).apply(&change).map_err(|error| error.to_string())?
-            }
-            Change::Maintenance(change) => {
-                self.maintenance = self.maintenance.after(&change).map_err(|error| error.to_string())?.into()
-            }
+            Change::Sharing(change) => Arc::make_mut(&mut self.sharing).apply(&change)?,
+            Change::Maintenance(change) => self.maintenance = self.maintenance.after(&change)?.into(),
             Change::Service(command) => return Ok(self.apply_to_service(command, time)),
             Change::RaiseVersion(version) => self.version = self.version.max(version),
         }
         Ok(Reply::Done)
     }
 
-    fn create(&mut self, cluster_id: String, version: u32) -> Result<(), String> {
+    fn create(&mut self, cluster_id: String, version: u32) -> Result<(), Refusal> {
         if !self.cluster_id.is_empty() {
-            return Err(format!("the cluster is already called {}", self.cluster_id));
+            return Err(Refusal::ClusterExists(self.cluster_id.clone()));
         }
         self.cluster_id = cluster_id;
         self.version = version;
@@ -297,14 +293,14 @@ impl State {
         join_request_digest: Vec<u8>,
         master: Option<(NodeId, MasterEntry)>,
         now: Timestamp,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refusal> {
         if self.has_joined(&join_request_digest) {
             return Ok(());
         }
         if let Some((id, _)) = &master
             && (self.masters.is_removed(*id) || self.masters.present.contains_key(id))
         {
-            return Err(format!("the node {id} has joined before"));
+            return Err(Refusal::NodeExists(*id));
         }
         let joining = Arc::make_mut(&mut self.joining);
         joining.spend(token, now)?;
@@ -317,10 +313,10 @@ impl State {
         info: Arc<v1::AgentInfo>,
         node: Option<NodeId>,
         since: Timestamp,
-    ) -> Result<(), String> {
-        let id = agent_id(&info).ok_or("the agent has no id")?;
+    ) -> Result<(), Refusal> {
+        let id = agent_id(&info).ok_or(Refusal::AgentWithoutId)?;
         if self.agents.contains_key(&id) {
-            return Err(format!("the agent {id} was admitted before"));
+            return Err(Refusal::AgentExists(id));
         }
         self.refuse_removed_node(node)?;
         let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation: None };
@@ -328,18 +324,18 @@ impl State {
         Ok(())
     }
 
-    fn update_agent(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>) -> Result<(), String> {
+    fn update_agent(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>) -> Result<(), Refusal> {
         let id = agent_id(&info);
         let entry = id.and_then(|id| self.agents.get_mut(&id));
         let admitted = entry.filter(|entry| entry.standing == Standing::Admitted);
-        let entry = admitted.ok_or("the agent is not admitted")?;
+        let entry = admitted.ok_or(Refusal::AgentNotAdmitted)?;
         entry.info = info;
         entry.node = node.or(entry.node);
         Ok(())
     }
 
-    fn remove_agent(&mut self, id: &AgentId) -> Result<(), String> {
-        self.agents.remove(id).map(drop).ok_or_else(|| format!("the agent {id} is not known"))
+    fn remove_agent(&mut self, id: &AgentId) -> Result<(), Refusal> {
+        self.agents.remove(id).map(drop).ok_or_else(|| Refusal::UnknownAgent(id.clone()))
     }
 
     fn forget_agents(&mut self, ids: &[AgentId]) {
@@ -351,10 +347,10 @@ impl State {
         }
     }
 
-    fn mark(&mut self, id: &AgentId, standing: Standing, since: Timestamp) -> Result<(), String> {
-        let entry = self.agents.get_mut(id).ok_or_else(|| format!("the agent {id} is not known"))?;
+    fn mark(&mut self, id: &AgentId, standing: Standing, since: Timestamp) -> Result<(), Refusal> {
+        let entry = self.agents.get_mut(id).ok_or_else(|| Refusal::UnknownAgent(id.clone()))?;
         if entry.standing == Standing::Gone {
-            return Err(format!("the agent {id} is gone"));
+            return Err(Refusal::GoneAgent(id.clone()));
         }
         entry.standing = standing;
         entry.since = since;
@@ -405,14 +401,14 @@ impl State {
         info: Arc<v1::AgentInfo>,
         node: Option<NodeId>,
         since: Timestamp,
-    ) -> Result<(), String> {
-        let id = agent_id(&info).ok_or("the agent has no id")?;
+    ) -> Result<(), Refusal> {
+        let id = agent_id(&info).ok_or(Refusal::AgentWithoutId)?;
         #[cfg(planted)]
         if planted::has(Bug::ResurrectGone) {
             self.agents.remove(&id);
         }
         if self.agents.get(&id).is_some_and(|entry| entry.standing == Standing::Gone) {
-            return Err(format!("the agent {id} is gone"));
+            return Err(Refusal::GoneAgent(id));
         }
         self.refuse_removed_node(node)?;
         let known = self.agents.get(&id);
@@ -428,20 +424,20 @@ impl State {
         id: &AgentId,
         change: DeactivationChange,
         time: Timestamp,
-    ) -> Result<(), String> {
+    ) -> Result<(), Refusal> {
         let entry = self.agents.get_mut(id).filter(|entry| entry.standing != Standing::Gone);
-        let entry = entry.ok_or_else(|| format!("the agent {id} is not known"))?;
+        let entry = entry.ok_or_else(|| Refusal::UnknownAgent(id.clone()))?;
         entry.deactivation = change.apply(entry.deactivation, time)?;
         Ok(())
     }
 
     /// Refuses an agent whose node was removed from the cluster.
-    fn refuse_removed_node(&self, node: Option<NodeId>) -> Result<(), String> {
+    fn refuse_removed_node(&self, node: Option<NodeId>) -> Result<(), Refusal> {
         let removed = node.filter(|node| self.is_removed_node(*node));
-        removed.map_or(Ok(()), |node| Err(format!("the node {node} was removed from the cluster")))
+        removed.map_or(Ok(()), |node| Err(Refusal::RemovedNode(node)))
     }
 
-    fn remove_node(&mut self, id: NodeId, since: Timestamp) -> Result<(), String> {
+    fn remove_node(&mut self, id: NodeId, since: Timestamp) -> Result<(), Refusal> {
         let has_agents = self.agents.values().any(|entry| entry.node == Some(id));
         let masters = Arc::make_mut(&mut self.masters);
         if masters.present.contains_key(&id) {
@@ -449,7 +445,7 @@ impl State {
         } else if has_agents {
             masters.refuse(id);
         } else {
-            return Err(format!("the node {id} is not known"));
+            return Err(Refusal::UnknownNode(id));
         }
         self.mark_agents_gone(id, since);
         Ok(())
@@ -469,12 +465,12 @@ impl State {
         }
     }
 
-    fn add_framework(&mut self, info: Arc<v1::FrameworkInfo>, time: Timestamp) -> Result<(), String> {
-        let id = FrameworkId::new(&info.id.as_ref().ok_or("the framework has no id")?.value);
+    fn add_framework(&mut self, info: Arc<v1::FrameworkInfo>, time: Timestamp) -> Result<(), Refusal> {
+        let id = FrameworkId::new(&info.id.as_ref().ok_or(Refusal::FrameworkWithoutId)?.value);
         let frameworks = &mut self.frameworks;
         match frameworks.get_mut(&id) {
             Some(entry) if entry.removed.is_some() => {
-                return Err("Framework has been removed".to_owned());
+                return Err(Refusal::RemovedFramework);
             }
             Some(entry) => {
                 entry.info = info;
@@ -489,12 +485,12 @@ impl State {
     }
 
     /// A framework that was not removed.
-    fn live_framework(&mut self, id: &FrameworkId) -> Result<&mut FrameworkEntry, String> {
+    fn live_framework(&mut self, id: &FrameworkId) -> Result<&mut FrameworkEntry, Refusal> {
         let entry = self.frameworks.get_mut(id).filter(|entry| entry.removed.is_none());
-        entry.ok_or_else(|| format!("the framework {id} is not known"))
+        entry.ok_or_else(|| Refusal::UnknownFramework(id.clone()))
     }
 
-    fn remove_framework(&mut self, id: &FrameworkId, time: Timestamp) -> Result<(), String> {
+    fn remove_framework(&mut self, id: &FrameworkId, time: Timestamp) -> Result<(), Refusal> {
         let entry = self.live_framework(id)?;
         entry.removed = Some(time);
         entry.info = tombstone(id);

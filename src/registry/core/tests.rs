@@ -11,8 +11,8 @@ use proptest::prelude::*;
 
 use super::{
     AccessChange, ApiToken, Authority, AuthorityChange, Change, Command, Deactivation, DeactivationChange,
-    Drain, KNOWS_API_TOKENS, MasterEntry, ReplacedAuthority, Reply, Standing, State, TokenEntry, VERSION,
-    check_token_name,
+    Drain, KNOWS_API_TOKENS, MasterEntry, Refusal, ReplacedAuthority, Reply, Standing, State, TokenEntry,
+    VERSION, check_token_name,
 };
 
 fn agent(number: u8) -> Arc<v1::AgentInfo> {
@@ -150,7 +150,9 @@ fn new_clusters_require_tokens_and_older_ones_on_request() {
     };
     assert_eq!(apply(&mut old, put(Some(5))), Reply::Done);
     assert_eq!(apply(&mut old, put(None)), Reply::Done, "the first had expired");
-    assert!(matches!(apply(&mut old, put(None)), Reply::Refused(reason) if reason.contains("revoke")));
+    assert!(
+        matches!(apply(&mut old, put(None)), Reply::Refused(reason) if reason.to_string().contains("revoke"))
+    );
     assert!(
         check_token_name("admin").is_err()
             && check_token_name("a@b").is_err()
@@ -252,7 +254,7 @@ fn a_join_is_atomic_and_can_be_repeated() {
         [(join(1, 2, 8), "was used"), (join(2, 2, 7), "has joined before"), (join(3, 2, 8), "is not known")]
     {
         let reply = apply(&mut state, change);
-        assert!(matches!(&reply, Reply::Refused(said) if said.contains(why)), "{reply:?}");
+        assert!(matches!(&reply, Reply::Refused(said) if said.to_string().contains(why)), "{reply:?}");
         assert_eq!(state, before, "a refused command changes nothing");
     }
     // The registry remembers the last 100 nodes that joined.
@@ -288,7 +290,7 @@ fn an_authority_is_replaced_when_every_node_has_a_new_certificate() {
     assert!(matches!(step(replace("newer", "new")), Reply::Refused(_)));
     // A node that asks again with the same key gets its certificate. A thief with another key does not.
     assert_eq!([step(certify(1, 7)), step(certify(1, 7))], [Reply::Done, Reply::Done]);
-    assert!(matches!(step(certify(1, 8)), Reply::Refused(why) if why.contains("another key")));
+    assert!(matches!(step(certify(1, 8)), Reply::Refused(why) if why.to_string().contains("another key")));
     assert_eq!(step(AuthorityChange::Confirm { id: node(1) }), Reply::Done);
     assert_eq!(state.tokens().count(), 0, "join tokens name the old authority");
     assert_eq!(state.nodes_without_new_certificate(), [node(2)].into());
@@ -437,7 +439,8 @@ fn an_agent_stays_out_of_use_until_it_is_reactivated() {
     let agent_id = AgentId::from("S1");
     let change =
         |state: &mut State, change| apply(state, Change::Deactivation { agent_id: agent_id.clone(), change });
-    let is_refused = |reply: Reply, part: &str| matches!(reply, Reply::Refused(why) if why.contains(part));
+    let is_refused =
+        |reply: Reply, part: &str| matches!(reply, Reply::Refused(why) if why.to_string().contains(part));
     assert!(is_refused(change(&mut state, DeactivationChange::Reactivate), "not deactivated"));
     assert_eq!(change(&mut state, DeactivationChange::Deactivate), Reply::Done);
     let order =
@@ -483,7 +486,8 @@ fn a_removed_framework_stays_refused() {
     apply(&mut state, Change::AddFramework { info: framework(1) });
     assert_eq!(apply(&mut state, Change::RemoveFramework { framework_id }), Reply::Done);
     let again = apply(&mut state, Change::AddFramework { info: framework(1) });
-    assert_eq!(again, Reply::Refused("Framework has been removed".to_owned()));
+    assert_eq!(again, Reply::Refused(Refusal::RemovedFramework));
+    assert_eq!(Refusal::RemovedFramework.to_string(), "Framework has been removed");
 }
 
 #[test]

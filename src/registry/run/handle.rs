@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use super::cluster_recorder::{ClusterRecorder, first_change};
 use super::in_order::PendingCommit;
-use crate::core::{Change, Command, DecodeError, MasterEntry, Reply, State};
+use crate::core::{Change, Command, DecodeError, MasterEntry, Refusal, Reply, State};
 
 /// How long a leader waits for another master to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ pub struct Committed {
 pub enum RecordError {
     /// The change does not fit the state of the registry.
     #[error("{0}")]
-    Refused(String),
+    Refused(Refusal),
     /// The change was not accepted, or its outcome is unknown.
     #[error(transparent)]
     Lost(#[from] ProposeError),
