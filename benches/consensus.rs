@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use mesita::base::id::NodeId;
-use mesita::base::spawn::{BackgroundJobs, Fatal};
-use mesita::consensus::core::{Config, Role, SNAPSHOT_EVERY};
-use mesita::consensus::run::{Handle, Link, Machine, MemberConfig, ProposeError, start};
-use mesita::peer::memory::Hub;
-use mesita::storage::SledStore;
+use mesita_base::id::NodeId;
+use mesita_base::spawn::{BackgroundJobs, Fatal};
+use mesita_consensus::core::{Config, Role, SNAPSHOT_EVERY};
+use mesita_consensus::memory_network::Hub;
+use mesita_consensus::run::{Handle, Link, Machine, MemberConfig, ProposeError, start};
+use mesita_storage::SledStore;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita::api::discovery::{ListeningPorts, NodeAddress, TaskPort};
-use mesita::base::clock::SystemClock;
-use mesita::base::id::NodeId;
-use mesita::base::time::Clock;
-use mesita::peer::wire::{Authority, Credentials, Identity, PeerName, PeerServer, Role, TaskLinks};
-use mesita::peer::{DatagramQueues, OtherNodes, OwnTasks};
+use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, OwnTasks};
+use mesita_base::clock::SystemClock;
+use mesita_base::id::NodeId;
+use mesita_base::time::Clock;
+use mesita_transport::{Authority, Credentials, Identity, PeerName, PeerServer, Role, TaskLinks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use mesita::Cluster;
 use mesita::api::discovery::DirectoryChange;
 use mesita::api::marathon::{Mode, Request};
-use mesita::base::id::TaskId;
-use mesita::base::rng::Rng;
 use mesita::client::{DirectoryApi, MarathonApi};
-use mesita::dns::core::Zone;
+use mesita_base::id::TaskId;
+use mesita_base::rng::Rng;
+use mesita_dns::core::Zone;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 

@@ -17,9 +17,9 @@ use mesita::api::documents::{Document, LegacyDocument, StateCall};
 use mesita::api::negotiate::Encoding;
 use mesita::api::v1;
 use mesita::api::v1::scheduler::Call;
-use mesita::base::time::{Mono, Now, Timestamp};
-use mesita::master::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
-use mesita::registry::core::{Command, State};
+use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_master::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
+use mesita_registry::core::{Command, State};
 
 #[path = "support/large_cluster.rs"]
 mod large_cluster;

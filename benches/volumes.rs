@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use mesita::base::rng::Rng;
+use mesita_base::rng::Rng;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The paths under which earlier versions exposed their internals. Tests and benchmarks use them, too.
+//! The paths under which earlier versions exposed their internals.
 
 #[cfg(feature = "dns")]
 #[doc(hidden)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mesita::Cluster;
 use mesita::api::v1::{TaskState, master};
-use mesita::base::time::Clock as _;
 use mesita::cluster::{Event, Executor, Part, Skew, What};
+use mesita_base::time::Clock as _;
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -201,7 +201,7 @@ async fn late_messages_and_clocks_that_are_off_change_nothing_but_the_time_it_ta
         _ => None,
     });
     let told = times.fold(0.0, f64::max);
-    let off = told - mesita::base::clock::SystemClock::new().now().wall.seconds();
+    let off = told - mesita_base::clock::SystemClock::new().now().wall.seconds();
     let wanted = if agent == 0 { 86_400.0 } else { -3_600.0 };
     assert!((off - wanted).abs() < 60.0, "{off} s");
     cluster.shutdown().await.expect("nothing is left");

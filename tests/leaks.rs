@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesita::Cluster;
 use mesita::cluster::Executor;
-use mesita::os::processes;
+use mesita_os::processes;
 
 /// Clusters of a short run.
 const CLUSTERS: usize = 60;

@@ -12,11 +12,11 @@ use mesita::api::agent_protocol::{Register, Reregister, StatusUpdate, from_agent
 use mesita::api::quota::Quota;
 use mesita::api::v1::scheduler::{Call, call};
 use mesita::api::v1::{self, TaskState};
-use mesita::base::id::{AgentId, FrameworkId, Role};
-use mesita::base::time::{Mono, Now};
-use mesita::master::allocator::{self, Allocator, FrameworkSpec};
-use mesita::master::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
-use mesita::registry::core::{Command, State};
+use mesita_base::id::{AgentId, FrameworkId, Role};
+use mesita_base::time::{Mono, Now};
+use mesita_master::allocator::{self, Allocator, FrameworkSpec};
+use mesita_master::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
+use mesita_registry::core::{Command, State};
 
 use crate::support::process::proportional_size;
 use crate::support::{median, now};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mesita::api::v1::{self, TaskState};
-use mesita::base::id::{FrameworkId, Role};
 use mesita::resources::{Format, Resources};
+use mesita_base::id::{FrameworkId, Role};
 
 /// Tasks that fill an agent. With 45,000 agents, they are about a million.
 pub(crate) const TASKS_PER_AGENT: u32 = 23;

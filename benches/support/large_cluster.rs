@@ -3,8 +3,8 @@
 use mesita::api::agent_protocol::{Register, Reregister, StatusUpdate};
 use mesita::api::v1::scheduler::{Call, call};
 use mesita::api::v1::{self, TaskState};
-use mesita::base::id::Role;
 use mesita::resources::{Format, Resources};
+use mesita_base::id::Role;
 
 /// Agents of the cluster.
 pub(crate) const AGENTS: usize = 10_000;

@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use mesita::api::agent_protocol::{FromAgent, Pong, Register, StatusUpdate, from_agent, to_agent};
 use mesita::api::v1::{self, TaskState};
-use mesita::base::clock::SystemClock;
-use mesita::base::spawn::BackgroundJobs;
 use mesita::client::{AgentLink, ApiError, DirectorySource, LeaderReports, MasterConnector as _};
-use mesita::discovery::run::Handle as Directory;
-use mesita::master::run::Handle as Master;
 use mesita::resources::{Format, Resources};
-use mesita::service::run::Handle as Services;
+use mesita_base::clock::SystemClock;
+use mesita_base::spawn::BackgroundJobs;
+use mesita_marathon::run::Handle as Services;
+use mesita_master::run::Handle as Master;
+use mesita_network::discovery::run::Handle as Directory;
 use tokio::sync::mpsc;
 
 use crate::only_master::{send, start_master};

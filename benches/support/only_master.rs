@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mesita::api::agent_protocol::{FromAgent, from_agent};
-use mesita::base::clock::SystemClock;
-use mesita::base::spawn::BackgroundJobs;
 use mesita::client::Diagnostics;
-use mesita::master::core::Config;
-use mesita::master::run::Handle as Master;
-use mesita::registry::run::{Registry, RegistryConfig};
-use mesita::secrets::SecretKeys;
-use mesita::service::run::{Handle as Services, MasterHandles, Prober};
-use mesita::storage::MemoryStore;
+use mesita_base::clock::SystemClock;
+use mesita_base::spawn::BackgroundJobs;
+use mesita_crypto::secrets::SecretKeys;
+use mesita_marathon::run::{Handle as Services, MasterHandles, Prober};
+use mesita_master::core::Config;
+use mesita_master::run::Handle as Master;
+use mesita_registry::run::{Registry, RegistryConfig};
+use mesita_storage::MemoryStore;
 use tokio::sync::mpsc;
 
 /// Starts the registry, the master and the service framework. They end with `jobs`.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use mesita::api::agent_protocol::{FromAgent, Pong, from_agent, to_agent};
 use mesita::api::v1;
 use mesita::api::v1::scheduler::Event;
-use mesita::base::clock::SystemClock;
-use mesita::base::spawn::BackgroundJobs;
 use mesita::client::{AgentLink, MasterConnector as _, SchedulerApi, SubscriptionStream};
-use mesita::master::run::Handle;
-use mesita::membership::{ClusterOperations, NodeReports};
-use mesita::server::{self, Access, Limits};
+use mesita_base::clock::SystemClock;
+use mesita_base::spawn::BackgroundJobs;
+use mesita_master::run::Handle;
+use mesita_node::membership::{ClusterOperations, NodeReports};
+use mesita_server::{self as server, Access, Limits};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 

@@ -7,16 +7,16 @@ use async_trait::async_trait;
 use mesita::api::archives::ArchiveId;
 use mesita::api::discovery::DirectoryChange;
 use mesita::api::node_health::NodeReport;
-use mesita::base::clock::SystemClock;
-use mesita::base::id::NodeId;
-use mesita::base::time::{Clock, Timestamp};
-use mesita::consensus::run::Link;
-use mesita::peer::wire::{
+use mesita_base::clock::SystemClock;
+use mesita_base::id::NodeId;
+use mesita_base::time::{Clock, Timestamp};
+use mesita_consensus::run::Link;
+use mesita_crypto::secrets::SecretKey;
+use mesita_transport::{
     AgentStream, ArchiveParts, Authority, Credentials, Faults, ForwardReply, ForwardRequest, Hello, Identity,
     Joined, Leader, Membership, PeerHandler, PeerName, PeerRefusal, PeerServer, ReceivedJoinRequest, Role,
     WireNetwork,
 };
-use mesita::secrets::SecretKey;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -8,7 +8,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use mesita::base::id::NodeId;
+use mesita_base::id::NodeId;
 use serde_json::{Value, json};
 
 use crate::harness::needs::{has_python, is_root};

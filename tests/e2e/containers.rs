@@ -2,11 +2,11 @@
 //! containerizer as an agent does, without a cluster.
 
 use futures_util::StreamExt as _;
-use mesita::agent::core::container::{Exit, LaunchSpec, SharedDirectory, Signal, TerminalSize};
-use mesita::containerizer::{
+use mesita_agent::containerizer::{
     AttachError, Attachment, Containerizer as _, ExecCommand, ExecError, Output, OutputStream, Session,
 };
-use mesita::os::terminal::WindowSize;
+use mesita_agent::core::container::{Exit, LaunchSpec, SharedDirectory, Signal, TerminalSize};
+use mesita_os::terminal::WindowSize;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::outliving::{Agent, LauncherFixture};

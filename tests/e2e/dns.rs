@@ -9,7 +9,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use mesita::Cluster;
 use mesita::api::discovery::DirectoryChange;
-use mesita::base::id::TaskId;
+use mesita_base::id::TaskId;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 

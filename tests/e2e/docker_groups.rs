@@ -4,17 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use mesita::agent::core::container::{
-    ContainerEvent, Exit, Kind, LaunchSpec, SharedDirectory, Signal, Started, TerminalSize,
-};
 use mesita::api::v1;
 use mesita::api::v1::container_info::DockerInfo;
 use mesita::api::v1::container_info::docker_info::Network;
 use mesita::config::HostAccess;
-use mesita::containerizer::{
-    Attachment, Containerizer as _, DataOwner, DockerConfig, DockerContainerizer, Rotation, Session,
+use mesita_agent::containerizer::{Attachment, Containerizer as _, Rotation, Session};
+use mesita_agent::core::container::{
+    ContainerEvent, Exit, Kind, LaunchSpec, SharedDirectory, Signal, Started, TerminalSize,
 };
-use mesita::os::terminal::WindowSize;
+use mesita_docker::containerizer::{DataOwner, DockerConfig, DockerContainerizer};
+use mesita_os::terminal::WindowSize;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::runtime::Runtime;

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
-use mesita::engine::{Engine, ImageOrigin, RegistryLogins, origin_of, pull_for, tag_image};
-use mesita::os::netns::RootlessNamespace;
+use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of, pull_for, tag_image};
+use mesita_os::netns::RootlessNamespace;
 use nix::errno::Errno;
 use nix::sys::socket::{SockaddrStorage, connect};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};

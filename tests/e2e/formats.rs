@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use mesita::base::id::NodeId;
-use mesita::registry::core::VERSION;
-use mesita::registry::run::read_stopped_registry;
-use mesita::storage::SledStore;
+use mesita_base::id::NodeId;
+use mesita_registry::core::VERSION;
+use mesita_registry::run::read_stopped_registry;
+use mesita_storage::SledStore;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

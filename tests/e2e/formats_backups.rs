@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesita::base::id::NodeId;
+use mesita_base::id::NodeId;
 use serde_json::{Value, json};
 
 use crate::alerts::Webhook;

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::sync::Mutex;
 
-use mesita::compose::{FileError, Files, Request, load};
-use mesita::engine::RegistryLogins;
-use mesita::images::{ImageEvent, ImageRequest, PrepareError, prepare};
-use mesita::project::ImageFacts;
+use mesita_compose::apps::ImageFacts;
+use mesita_compose::reader::{FileError, Files, Request, load};
+use mesita_docker::engine::RegistryLogins;
+use mesita_images::{ImageEvent, ImageRequest, PrepareError, prepare};
 use serde_json::json;
 use tempfile::TempDir;
 

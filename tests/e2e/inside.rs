@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
-use mesita::os::terminal::{PseudoTerminal, WindowSize, start_on};
+use mesita_os::terminal::{PseudoTerminal, WindowSize, start_on};
 use nix::sys::termios::{LocalFlags, tcgetattr};
 use serde_json::{Value, json};
 

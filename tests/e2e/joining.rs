@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
 
-use mesita::base::clock::SystemClock;
-use mesita::base::id::NodeId;
-use mesita::base::time::Clock as _;
-use mesita::peer::wire::{Hello, JoinRequest, KeyRequest, Role, Token, join};
+use mesita_base::clock::SystemClock;
+use mesita_base::id::NodeId;
+use mesita_base::time::Clock as _;
+use mesita_transport::{Hello, JoinRequest, KeyRequest, Role, Token, join};
 use serde_json::json;
 
 use crate::masters::wait_running;

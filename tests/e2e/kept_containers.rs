@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use mesita::agent::core::container::{Exit, LaunchSpec, Signal};
 use mesita::api::kept_container::{Hook, Hooks, KeptContainer};
 use mesita::api::projects::{Leftovers, Prune, Pruned};
 use mesita::api::task_labels::{NetworkSettings, TaskLabels};
 use mesita::api::v1;
-use mesita::containerizer::Containerizer as _;
+use mesita_agent::containerizer::Containerizer as _;
+use mesita_agent::core::container::{Exit, LaunchSpec, Signal};
 use serde_json::{Value, json};
 
 use crate::docker_groups::Agent;

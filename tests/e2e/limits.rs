@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use mesita::os::cgroup::{Control, TaskGroups};
+use mesita_os::cgroup::{Control, TaskGroups};
 use serde_json::{Value, json};
 
 use crate::harness::needs::Need;

@@ -96,7 +96,7 @@ fn a_node_of_the_previous_version_works_with_the_others_and_is_upgraded() {
     upgrade(&mut cluster, OLD);
     cluster.wait_settled("the upgraded node", RECOVERY_TIMEOUT);
     assert_eq!(wait_running(&cluster.members[OLD].master, "/web", instances), tasks);
-    let ours = u64::from(mesita::registry::core::VERSION);
+    let ours = u64::from(mesita_registry::core::VERSION);
     cluster.wait("the command version that all support", RECOVERY_TIMEOUT, || {
         (status(&cluster, 0)["command_version"].as_u64()? == ours).then_some(())
     });

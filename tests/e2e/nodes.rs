@@ -400,14 +400,14 @@ fn who_may_not_join_is_told_why() {
 }
 
 /// Gives a stopped node a certificate of this age, from the authority in its registry.
-pub(crate) fn give_identity(data: &Path, id: mesita::base::id::NodeId, age: std::time::Duration) {
-    use mesita::base::clock::SystemClock;
-    use mesita::base::time::{Clock as _, Timestamp};
-    use mesita::peer::wire::{Authority, Identity, PeerName, Role};
+pub(crate) fn give_identity(data: &Path, id: mesita_base::id::NodeId, age: std::time::Duration) {
+    use mesita_base::clock::SystemClock;
+    use mesita_base::time::{Clock as _, Timestamp};
+    use mesita_transport::{Authority, Identity, PeerName, Role};
 
-    let store = mesita::storage::SledStore::open(&data.join("registry")).expect("nobody has it");
+    let store = mesita_storage::SledStore::open(&data.join("registry")).expect("nobody has it");
     let state =
-        mesita::registry::run::read_stopped_registry(&store).expect("trusted").expect("a registry").state;
+        mesita_registry::run::read_stopped_registry(&store).expect("trusted").expect("a registry").state;
     let authority = state.authority().expect("several masters have one");
     let authority = Authority::from_pem(&authority.certificate, &authority.key).expect("whole");
     let name = PeerName { cluster_id: state.cluster_id().to_owned(), role: Role::Master, node_id: id };
@@ -418,9 +418,9 @@ pub(crate) fn give_identity(data: &Path, id: mesita::base::id::NodeId, age: std:
 
 #[test]
 fn certificates_are_renewed_while_nodes_run() {
-    use mesita::base::clock::SystemClock;
-    use mesita::base::time::Clock as _;
-    use mesita::peer::wire::{CERTIFICATE_LIFE, Identity};
+    use mesita_base::clock::SystemClock;
+    use mesita_base::time::Clock as _;
+    use mesita_transport::{CERTIFICATE_LIFE, Identity};
 
     let (_folder, mut nodes) = three();
     let leader = wait_leader(&nodes, &[0, 1, 2]);
@@ -429,7 +429,7 @@ fn certificates_are_renewed_while_nodes_run() {
         let data = nodes[number].data.clone();
         let id = id_of(&nodes[number], &nodes[number]);
         nodes[number].kill();
-        let id = mesita::base::id::NodeId::parse(&id).expect("an id");
+        let id = mesita_base::id::NodeId::parse(&id).expect("an id");
         give_identity(&data, id, CERTIFICATE_LIFE * 2 / 3);
         let identity = || Identity::load(&data.join("identity")).expect("readable").expect("there");
         let old = identity();
@@ -446,10 +446,10 @@ fn certificates_are_renewed_while_nodes_run() {
 
 /// Sends join requests that mesita itself would never send.
 fn clocks_and_ids_are_checked(first: &Node, token: &str) {
-    use mesita::base::clock::SystemClock;
-    use mesita::base::id::NodeId;
-    use mesita::base::time::{Clock as _, Timestamp};
-    use mesita::peer::wire::{Hello, JoinRequest, KeyRequest, Role, Token, join};
+    use mesita_base::clock::SystemClock;
+    use mesita_base::id::NodeId;
+    use mesita_base::time::{Clock as _, Timestamp};
+    use mesita_transport::{Hello, JoinRequest, KeyRequest, Role, Token, join};
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let peer = &first.peer();

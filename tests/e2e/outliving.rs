@@ -7,13 +7,13 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use mesita::agent::core::container::{
-    ContainerEvent, Exit, Kind, LaunchSpec, Signal, Survivor, SurvivorState,
-};
 use mesita::api::v1;
 use mesita::config::{DataDir, NodeConfig};
-use mesita::containerizer::{Containerizer, Launcher, ProcessContainerizer};
 use mesita::node::Node;
+use mesita_agent::containerizer::{Containerizer, Launcher, ProcessContainerizer};
+use mesita_agent::core::container::{
+    ContainerEvent, Exit, Kind, LaunchSpec, Signal, Survivor, SurvivorState,
+};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -185,7 +185,7 @@ pub(crate) fn clear(folder: &Path, launcher: &Path) {
     }
     // A killed launcher leaves its control groups behind.
     let groups = fs::read_to_string(launcher.join("cgroup")).unwrap_or_default();
-    groups.lines().for_each(|group| mesita::os::cgroup::remove(Path::new(group)));
+    groups.lines().for_each(|group| mesita_os::cgroup::remove(Path::new(group)));
 }
 
 /// Returns the process ids of the launchers that serve a directory.

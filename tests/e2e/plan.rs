@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
-use mesita::compose::model::{HealthTest, Healthcheck};
-use mesita::compose::{Request, load};
-use mesita::project::{ImageFacts, Options, apps};
+use mesita_compose::apps::{ImageFacts, Options, apps};
+use mesita_compose::reader::model::{HealthTest, Healthcheck};
+use mesita_compose::reader::{Request, load};
 use serde_json::{Value, json};
 
 use crate::images::Disk;

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use mesita::os::terminal::{PseudoTerminal, WindowSize, start_on};
+use mesita_os::terminal::{PseudoTerminal, WindowSize, start_on};
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use mesita::agent::core::container::{Exit, Signal};
-use mesita::containerizer::Containerizer as _;
-use mesita::os::cgroup::{self, Control, TaskGroups};
+use mesita_agent::containerizer::Containerizer as _;
+use mesita_agent::core::container::{Exit, Signal};
+use mesita_os::cgroup::{self, Control, TaskGroups};
 use serde_json::json;
 
 use crate::harness::needs::{Need, is_root};
