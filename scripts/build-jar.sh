@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 command -v javac >/dev/null || { echo "the JVM driver needs a JDK, but javac is not on the PATH" >&2; exit 1; }
-mesos=${MESOS_JAR:-$(ls "$(scripts/pyspark.sh)"/jars/mesos-*.jar)}
+mesos=${MESOS_JAR:-$(ls "$(scripts/test-tools/pyspark.sh)"/jars/mesos-*.jar)}
 classes=target/java/classes
 rm -rf "$classes"
 mkdir -p "$classes/META-INF"

@@ -15,8 +15,8 @@ set -euo pipefail
 MESITA_BIN=${MESITA_BIN:+$(realpath -e "$MESITA_BIN")}
 MESITA_CASES=${MESITA_CASES:+$(realpath -e "$MESITA_CASES")}
 cd "$(dirname "$0")/.."
-# shellcheck source=scripts/check-runner.sh
-. scripts/check-runner.sh
+# shellcheck source=scripts/lib/check-runner.sh
+. scripts/lib/check-runner.sh
 
 SEED_BATCHES=10
 SEEDS_PER_BATCH=200
@@ -29,7 +29,7 @@ unset STAGES ROUNDS ROWS COMPOSE MESITA_PREVIOUS MESITA_BUG MESITA_WITHOUT_E2E
 
 # The source.
 check ci 'root docker' .ci/run
-check readme 'root docker curl' scripts/check-readme.sh
+check readme 'root docker curl' scripts/checks/check-readme.sh
 check bench-lints '' "cargo clippy --locked --keep-going --bench '*'"
 check rustdoc '' 'cargo doc --no-deps --locked'
 check feature-none '' 'cargo test --locked --manifest-path examples/batch/Cargo.toml --target-dir target'
@@ -38,47 +38,47 @@ for feature in compose dns docker tls; do
 done
 check portable-targets micromamba 'scripts/check-portable.sh targets'
 check portable-fallback lsof 'scripts/check-portable.sh fallback'
-check crates '' scripts/check-crates.sh
+check crates '' scripts/checks/check-crates.sh
 
 # The tests, at greater length and in other settings.
 e2e='MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 cargo test --locked --test e2e --'
 check leaks '' 'MESITA_CLUSTERS=500 cargo test --locked --test leaks'
 check kills 'root docker' "MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 $e2e --nocapture kills::"
-check mixed 'root docker' 'previous=$(scripts/previous.sh); MESITA_PREVIOUS=$previous MESITA_REQUIRE_PREVIOUS=1 '"$e2e mixed::"
+check mixed 'root docker' 'previous=$(scripts/test-tools/previous.sh); MESITA_PREVIOUS=$previous MESITA_REQUIRE_PREVIOUS=1 '"$e2e mixed::"
 check engines 'root variable=MESITA_ENGINES' 'for engine in $MESITA_ENGINES; do DOCKER_HOST=$engine '"$e2e ownership:: addresses:: kept_containers:: compose_commands:: project_commands::; done"
 check one-server-containerd 'root variable=MESITA_DOCKERD_PATH' 'PATH=$MESITA_DOCKERD_PATH:$PATH MESITA_CONTAINERD_STORE=1 '"$e2e one_server::"
-check chaos 'root ip nft' scripts/chaos.sh
+check chaos 'root ip nft' scripts/checks/chaos.sh
 
 # The program on one machine.
 packaging='mesita cargo python3 javac dpkg-shlibdeps readelf strip'
 check packages "$packaging" "scripts/release.sh $results/packages"
-check spark 'mesita javac jq' scripts/spark.sh
-check explore 'mesita curl image=busybox' 'scripts/explore.sh 1'
-check link-faults 'mesita root nft image=busybox' 'PYTHONPATH=src/python python3 scripts/compare_faults.py'
+check spark 'mesita javac jq' scripts/labs/spark.sh
+check explore 'mesita curl image=busybox' 'scripts/labs/explore.sh 1'
+check link-faults 'mesita root nft image=busybox' 'PYTHONPATH=src/python python3 scripts/checks/compare_faults.py'
 for mode in app compose; do
-    check "database-$mode" 'mesita psql curl image=postgres:15' "scripts/database.sh 50 $mode"
+    check "database-$mode" 'mesita psql curl image=postgres:15' "scripts/labs/database.sh 50 $mode"
 done
-check two-writers 'mesita docker-compose image=postgres:15' scripts/two_writers.py
+check two-writers 'mesita docker-compose image=postgres:15' scripts/labs/two_writers.py
 check kubernetes 'mesita root ip openssl etcd kube-apiserver kube-controller-manager kubectl' \
-    "rm -rf $results/odd; scripts/odd_projects.py $results/odd; scripts/check_kubernetes.py $results/odd/*"
+    "rm -rf $results/odd; scripts/checks/odd_projects.py $results/odd; scripts/checks/check_kubernetes.py $results/odd/*"
 
 # The program on hosts of its own.
 hosts='mesita root ip dockerd curl jq'
 shop="$hosts psql openssl image=postgres:15 image=python:3.11"
-check recipes "$hosts image=postgres:15 image=mariadb:10.11 image=redis:7 image=sqlite:local" scripts/recipes.sh
-check production "$shop" scripts/production.sh
+check recipes "$hosts image=postgres:15 image=mariadb:10.11 image=redis:7 image=sqlite:local" scripts/labs/recipes.sh
+check production "$shop" scripts/labs/production.sh
 check disaster-three-machines "$shop weed age zstd" scripts/disaster.sh
 for variant in one-machine new-password; do
     check "disaster-$variant" "$shop weed age zstd" "scripts/disaster.sh --$variant"
 done
-check returning-hosts "$hosts image=busybox" scripts/returning-hosts.sh
-check migration-kills "$shop" 'STAGES=kills scripts/migration.sh'
-check migration-loss "$shop weed" 'STAGES=loss scripts/migration.sh'
-check failover-faults "$hosts image=patroni:3" 'STAGES=faults scripts/failover.sh'
-check failover-operations "$hosts image=patroni:3" 'STAGES="image drains upgrade backup replace" scripts/failover.sh'
+check returning-hosts "$hosts image=busybox" scripts/labs/returning-hosts.sh
+check migration-kills "$shop" 'STAGES=kills scripts/labs/migration.sh'
+check migration-loss "$shop weed" 'STAGES=loss scripts/labs/migration.sh'
+check failover-faults "$hosts image=patroni:3" 'STAGES=faults scripts/labs/failover.sh'
+check failover-operations "$hosts image=patroni:3" 'STAGES="image drains upgrade backup replace" scripts/labs/failover.sh'
 for previous in cb493cc1 50f317f; do
-    check "upgrade-$previous" "$shop" "scripts/upgrade.sh $previous"
-    check "upgrade-laptop-$previous" "$hosts image=busybox" "scripts/upgrade-laptop.sh $previous"
+    check "upgrade-$previous" "$shop" "scripts/labs/upgrade.sh $previous"
+    check "upgrade-laptop-$previous" "$hosts image=busybox" "scripts/labs/upgrade-laptop.sh $previous"
 done
 # Each column of the table is a check, and a cell that could not run fails it. The columns of nodes also follow the tutorials for servers.
 table="$hosts wget openssl pebble weed ssh sshd"
@@ -91,7 +91,7 @@ for store in classic containerd; do
     done
 done
 check server "$packaging root ip debootstrap qemu-system-x86_64 qemu-img ssh psql curl jq image=postgres:15 image=busybox" \
-    "scripts/release.sh $results/packages; scripts/server.sh $results/packages"
+    "scripts/release.sh $results/packages; scripts/labs/server.sh $results/packages"
 
 if [ -z "$MESITA_CASES" ]; then
     check cases variable=MESITA_CASES false

@@ -25,8 +25,8 @@ done
 work=$(mktemp -d)
 program=$work/mesita
 cp "${MESITA:-target/release/mesita}" "$program"
-# shellcheck source=scripts/hosts.sh
-. scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+. scripts/lib/hosts.sh
 trap cleanup EXIT
 # The host on which commands run.
 desk=one
@@ -94,7 +94,7 @@ open_shop() {
 # `expected` gets the orders that were acknowledged before the last backups began.
 back_up() {
     local client failed
-    nsenter "--net=/run/netns/$prefix-client" python3 scripts/production_client.py "$work/certificate.pem" "${address[$entry]}" >"$work/requests.log" &
+    nsenter "--net=/run/netns/$prefix-client" python3 scripts/labs/production_client.py "$work/certificate.pem" "${address[$entry]}" >"$work/requests.log" &
     client=$!
     for count in 50 200; do
         wait_until "$count requests" has_requests "$count"

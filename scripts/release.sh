@@ -64,7 +64,7 @@ collect_documents() {
     # Only files that Git knows, because running an example leaves others. The manual shows the pictures.
     git ls-files -z docs examples ':(glob)testdata/*.png' README.md CHANGELOG.md LICENSE NOTICE |
         xargs -0 cp --parents --target-directory "$generated/doc"
-    scripts/licenses.py mesita >"$generated/doc/LICENSES-crates.txt"
+    scripts/packaging/licenses.py mesita >"$generated/doc/LICENSES-crates.txt"
     cp "$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html" "$generated/doc/LICENSES-rust.html"
     chmod -R u=rwX,go=rX "$generated/doc"
 }

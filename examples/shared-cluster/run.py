@@ -240,9 +240,9 @@ def main() -> None:
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit("interrupted"))
     find_program(MESITA)
-    spark_home = install("pyspark.sh")
+    spark_home = install("test-tools/pyspark.sh")
     install("build-jar.sh")
-    install("clients.sh")
+    install("test-tools/clients.sh")
 
     folder = Path(tempfile.mkdtemp(prefix="shared-cluster-"))
     try:

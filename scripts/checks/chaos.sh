@@ -3,10 +3,10 @@
 # whole cluster, networks that are cut, disks that fail, mixed versions, a member a million entries behind.
 # Prints a summary with seeds; MESITA_SEED=N repeats the choices of a run. Needs root, iproute2 and nftables.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 kills=${1:-200}
 export MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_PREVIOUS=1
-MESITA_PREVIOUS=$(scripts/previous.sh)
+MESITA_PREVIOUS=$(scripts/test-tools/previous.sh)
 export MESITA_PREVIOUS
 log=target/chaos.log
 mkdir -p target

@@ -2,7 +2,7 @@
 # Packs the crates that would be published, and type-checks each one from the archives alone, with its own features.
 # `cargo package` would verify each one by a full build.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 folder=$PWD/target/crates
 # The compiled dependencies in `build` stay.
 rm -rf "$folder/package" "$folder/unpacked"

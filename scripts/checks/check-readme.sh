@@ -2,12 +2,12 @@
 # Runs the two commands of the README as a new user does: in a clean clone of HEAD, with an empty HOME, and without the
 # programs that .ci/run installs. The first must answer an HTTP request, and the second must exit with 0.
 #
-# Usage: scripts/check-readme.sh [root] [user] [docker-user] [root-without-docker]     (default: root user)
+# Usage: scripts/checks/check-readme.sh [root] [user] [docker-user] [root-without-docker]     (default: root user)
 #   root   has Docker. Afterwards a test with containers is broken on purpose, and the second command must fail.
 #   user   is an ordinary user who may not use Docker.
 # It needs root, because it hides the programs in a mount namespace. The default ports of `mesita dev` must be free.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 readonly HIDDEN='busybox ip nft chromium pebble sshd weed pytest shellcheck eslint cargo-nextest micromamba'
 readonly USER_ID=54321
@@ -112,7 +112,7 @@ if [ "${1:-}" = --inside ]; then
     exit
 fi
 
-[ "$(id -u)" -eq 0 ] || fail "scripts/check-readme.sh needs root"
+[ "$(id -u)" -eq 0 ] || fail "scripts/checks/check-readme.sh needs root"
 [ $# -gt 0 ] || set -- root user
 for case in "$@"; do
     if curl -s -o /dev/null http://127.0.0.1:8080/; then fail "a program listens on 127.0.0.1:8080: stop it"; fi
@@ -120,6 +120,6 @@ for case in "$@"; do
     trap 'rm -rf --one-file-system "$work"' EXIT
     chmod 755 "$work"
     # Mounts of the Docker engine still arrive in the namespace, and none leaves it.
-    unshare --mount --propagation slave scripts/check-readme.sh --inside "$case" "$work"
+    unshare --mount --propagation slave scripts/checks/check-readme.sh --inside "$case" "$work"
     rm -rf --one-file-system "$work"
 done

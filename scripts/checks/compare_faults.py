@@ -1,6 +1,6 @@
 """Compares what programs see under each fault of a link with the same fault made by nftables.
 
-    PYTHONPATH=src/python MESITA_BIN=target/debug/mesita python3 scripts/compare_faults.py
+    PYTHONPATH=src/python MESITA_BIN=target/debug/mesita python3 scripts/checks/compare_faults.py
 
 It needs root, nft and the image busybox. Its rules are in the network namespaces of its own containers. nftables cannot delay
 packets; benches/projects measures delays.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes odd but valid compose projects for check_kubernetes.py.
 
-    scripts/odd_projects.py target/odd --count 40 --seed 0 && scripts/check_kubernetes.py target/odd/*
+    scripts/checks/odd_projects.py target/odd --count 40 --seed 0 && scripts/checks/check_kubernetes.py target/odd/*
 
 The folder of each project has its seed in its name, so `--count 1 --seed 7` writes `odd-7` again.
 The projects are only for exports: their image does not exist, and some ask for privileges.

@@ -2,10 +2,10 @@
 # Builds the JVM driver, and runs tests/java against MESITA_BIN (default: the debug build). An argument is a regular
 # expression that chooses tests by name.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 MESITA_BIN=$(realpath -m "${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/debug/mesita}")
 [ -x "$MESITA_BIN" ] || { echo "$MESITA_BIN is missing: run cargo build, or set MESITA_BIN" >&2; exit 1; }
-MESOS_JAR=${MESOS_JAR:-$(ls "$(scripts/pyspark.sh)"/jars/mesos-*.jar)}
+MESOS_JAR=${MESOS_JAR:-$(ls "$(scripts/test-tools/pyspark.sh)"/jars/mesos-*.jar)}
 export MESITA_BIN MESOS_JAR
 work=$(mktemp -d)
 

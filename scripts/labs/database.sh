@@ -6,7 +6,7 @@
 # file and runs `mesita up -d`. Afterwards every row that was acknowledged must be there, and never may two servers have
 # run on the data. Needs Docker with an image postgres:15, psql, curl and python3.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 updates=${1:-50}
 mode=${2:-app}
 program=$(realpath "${MESITA:-target/debug/mesita}")

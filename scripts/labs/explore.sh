@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Explores examples/resilience: it must show its six bugs, and nothing once they are fixed. Needs curl and the image busybox.
 #
-#   scripts/explore.sh [RUNS]    RUNS is the number of explorations with all fixes (10); MESITA_BIN names the program
+#   scripts/labs/explore.sh [RUNS]    RUNS is the number of explorations with all fixes (10); MESITA_BIN names the program
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 [ -n "${MESITA_BIN:-}" ] || cargo build --locked
 program=$(realpath "${MESITA_BIN:-target/debug/mesita}")
 reports=$PWD/target/tmp/explore

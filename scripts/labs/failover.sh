@@ -14,12 +14,12 @@
 # A power cut kills all processes of a host, but its page cache survives. Needs root, jq, and Docker with the example's image patroni:3.
 # KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
 program=$work/mesita
 cp "${MESITA:-target/release/mesita}" "$program"
-# shellcheck source=scripts/hosts.sh
-. scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+. scripts/lib/hosts.sh
 RANDOM=${SEED:-1}
 hosts=(one two three)
 # The host on which commands run.
@@ -69,7 +69,7 @@ check() {
     local pauses missing
     wait_until "all replicas" slowly is_whole
     wait_for_writes "${hosts[@]}"
-    pauses=$(python3 scripts/failover_client.py judge "$work/writes" "$began" "${@:2}") || late=$((late + 1))
+    pauses=$(python3 scripts/labs/failover_client.py judge "$work/writes" "$began" "${@:2}") || late=$((late + 1))
     cut -d' ' -f3 "$work"/writes/*.log | sort >"$work/expected"
     query 'SELECT * FROM rows' >"$work/present"
     mesita exec -T etcd etcdctl get --prefix --keys-only /rows/ </dev/null | cut -d/ -f3 >>"$work/present"
@@ -81,7 +81,7 @@ check() {
 
 start() {
     cp -R examples/postgres-ha "$work/ha"
-    cp scripts/failover_client.py "$work/ha"
+    cp scripts/labs/failover_client.py "$work/ha"
     mkdir -m 777 "$work/writes"
     jq -n --arg writes "$work/writes:/writes" '.services.client = {
         image: "patroni:3", pull_policy: "never", restart: "always", init: true, deploy: {mode: "global"},

@@ -8,13 +8,13 @@
 #
 # Needs root, psql, jq, openssl, and Docker with the images postgres:15 and python:3.11. KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 DELAY_MILLISECONDS=20
 PAUSE_LIMIT_SECONDS=5
 # Rows of about a kilobyte.
 : "${ROWS:=900000}" "${STAGES=kills loss}"
 stack=$PWD/testdata/compose-stacks/orders
-scripts=$PWD/scripts
+scripts=$PWD/scripts/labs
 work=$(mktemp -d)
 program=$work/mesita
 cp "${MESITA:-target/release/mesita}" "$program"
@@ -23,8 +23,8 @@ east=(east1 east2 east3) west=(west1 west2 west3)
 desk=east1
 # The seconds of the slowest request during the migration.
 pause=
-# shellcheck source=scripts/hosts.sh
-. scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+. scripts/lib/hosts.sh
 trap cleanup EXIT
 
 fail() { echo "$*" >&2; exit 1; }
@@ -52,7 +52,7 @@ add_hosts() {
         add_host "$host"
         on "$host" docker load --quiet --input "$work/images.tar" >/dev/null
     done
-    in_namespace switch setsid --fork python3 "$scripts/long_cable.py" "$DELAY_MILLISECONDS" to-west to-east 2>"$work/cable.log"
+    in_namespace switch setsid --fork python3 "$scripts/labs/long_cable.py" "$DELAY_MILLISECONDS" to-west to-east 2>"$work/cable.log"
     ip -n "$prefix-switch" link add western up type bridge
     wait_until "the cable" ip -n "$prefix-switch" link set to-east up master western
     ip -n "$prefix-switch" link set to-west up master switch
@@ -78,7 +78,7 @@ start_clients() {
     for host in "$@"; do
         wait_until "HTTPS on $host" in_namespace "$host" curl --fail --noproxy '*' --cacert "$work/certificate.pem" \
             --resolve "orders.example:443:${address[$host]}" https://orders.example/
-        in_namespace "$host" python3 "$scripts/production_client.py" "$work/certificate.pem" "${address[$host]}" >"$work/requests-$host.log" &
+        in_namespace "$host" python3 "$scripts/labs/production_client.py" "$work/certificate.pem" "${address[$host]}" >"$work/requests-$host.log" &
     done
     disown -a
 }

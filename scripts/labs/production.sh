@@ -5,18 +5,18 @@
 #
 # Needs root, psql, openssl, and Docker with the images postgres:15 and python:3.11. KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 OUTAGE_LIMIT_SECONDS=2
 # Longer than the cluster needs to declare a host lost and to replace its instances.
 POWER_LOSS_SECONDS=25
 stack=$PWD/testdata/compose-stacks/orders
-client=$PWD/scripts/production_client.py
+client=$PWD/scripts/labs/production_client.py
 work=$(mktemp -d)
 program=$work/mesita
 cp "${MESITA:-target/debug/mesita}" "$program"
 hosts=(one two three)
-# shellcheck source=scripts/hosts.sh
-. scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+. scripts/lib/hosts.sh
 trap cleanup EXIT
 
 mesita() { (cd "$stack" && on one "$program" "$@") >>"$work/commands.log" 2>&1 || { tail "$work/commands.log" >&2; return 1; }; }

@@ -6,11 +6,11 @@
 # MESITA_BIN names the program (default: target/debug/mesita). KEEP_LOGS=FOLDER saves the logs.
 # Needs root, jq, and Docker with the image busybox.
 set -euo pipefail
-program=$(realpath -e "${MESITA_BIN:-$(dirname "$0")/../target/debug/mesita}")
-cd "$(dirname "$0")/.."
+program=$(realpath -e "${MESITA_BIN:-$(dirname "$0")/../../target/debug/mesita}")
+cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
-# shellcheck source=scripts/hosts.sh
-. scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+. scripts/lib/hosts.sh
 trap cleanup EXIT
 
 mesita() { on one timeout 150 "$program" "$@" </dev/null; }

@@ -19,17 +19,17 @@
 # With GUEST_DIR=FOLDER, the guest keeps running, and the next run with that folder continues on it. Two more stages serve such runs:
 # `check` disturbs nothing, and `remove` removes the guest. KEEP_LOGS=FOLDER saves the logs of a guest that is removed.
 #
-# Needs what scripts/guest.sh needs, psql, curl, jq, and Docker with the images postgres:15 and busybox:latest.
+# Needs what scripts/lib/guest.sh needs, psql, curl, jq, and Docker with the images postgres:15 and busybox:latest.
 set -euo pipefail
-package=$(realpath -m "${1:-$(dirname "$0")/../target/release-files}")
+package=$(realpath -m "${1:-$(dirname "$0")/../../target/release-files}")
 older_package=${2:+$(realpath -e "$2")}
 if [ -n "${GUEST_DIR:-}" ]; then work=$(realpath -m "$GUEST_DIR/guest"); else work=$(mktemp -d); fi
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 FULL_DISK_SECONDS=60
 : "${STAGES:=install upgrade restart_docker reboot full_disk
     cut_after_secret cut_after_release cut_during_backup cut_after_backup cut_after_restore}"
-# shellcheck source=scripts/guest.sh
-. scripts/guest.sh
+# shellcheck source=scripts/lib/guest.sh
+. scripts/lib/guest.sh
 # A power cut closes no connection, so the client needs timeouts.
 database="postgres://postgres:secret@$GUEST_ADDRESS/postgres?connect_timeout=30&keepalives_idle=5&keepalives_interval=5&tcp_user_timeout=30000"
 

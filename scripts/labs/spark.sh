@@ -9,9 +9,9 @@
 #
 # Needs a JDK that Spark 3.5 supports, jq and MESITA_BIN (default: the debug build). KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 program=$(realpath -e "${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/debug/mesita}")
-SPARK_HOME=$(scripts/pyspark.sh)
+SPARK_HOME=$(scripts/test-tools/pyspark.sh)
 scripts/build-jar.sh
 jar=$PWD/target/java/mesita-driver.jar
 job=$PWD/tests/java/spark_job.py

@@ -10,7 +10,7 @@
 #   Let's Encrypt, S3            Pebble, which checks the challenge, and SeaweedFS
 #   DNS, trusted authorities     a .curlrc with the addresses and Pebble's root
 #   /etc/mesita                  a folder in the host's home
-#   mesita node install          `mesita node` in the background, then `mesita doctor`; scripts/server.sh tests the real command
+#   mesita node install          `mesita node` in the background, then `mesita doctor`; scripts/labs/server.sh tests the real command
 #   docker build                 `docker load` of this machine's image patroni:3, only on the host that would build it
 #   systemctl poweroff           a kill of all processes of the host; its page cache survives
 #   systemctl stop               SIGTERM
@@ -20,15 +20,15 @@
 # `one-server` needs ssh, sshd, postgres:15, and python:3.11 with psycopg2. MESITA_BIN names the program, and MESITA_DOC a folder with
 # `docs` and `examples`, such as /usr/share/doc/mesita. KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 binary=$(realpath -e "${MESITA_BIN:-${MESITA:-$root/target/release/mesita}}")
 doc=$(realpath -e "${MESITA_DOC:-$root}")
 page=${1:-servers}
 work=$(mktemp -d)
 program=$work/bin/mesita
 install -D "$binary" "$program"
-# shellcheck source=scripts/hosts.sh
-. "$root/scripts/hosts.sh"
+# shellcheck source=scripts/lib/hosts.sh
+. "$root/scripts/lib/hosts.sh"
 cd "$work"
 hosts=(one two three)
 export PATH=$work/bin:$PATH EXAMPLES=$doc/examples no_proxy='*'

@@ -3,9 +3,9 @@
 #
 # The argument and the variables are those of upgrade.sh. Needs root, curl, and Docker with the image busybox.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-# shellcheck source=scripts/upgrade-common.sh
-. scripts/upgrade-common.sh
+cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/lib/upgrade-common.sh
+. scripts/lib/upgrade-common.sh
 folder=$work/notes
 
 serves_the_row() { [ "$(on one curl --silent --noproxy '*' http://127.0.0.1:8000/row)" = kept ]; }

@@ -9,9 +9,9 @@
 # the new one (default: target/debug/mesita). KEEP_LOGS=FOLDER saves the logs.
 # Needs root, curl, jq, psql, openssl, and Docker with the images busybox, postgres:15 and python:3.11.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-# shellcheck source=scripts/upgrade-common.sh
-. scripts/upgrade-common.sh
+cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/lib/upgrade-common.sh
+. scripts/lib/upgrade-common.sh
 hosts=(one two three)
 folder=$work/orders
 
@@ -84,7 +84,7 @@ start_clients() {
         has_projects || continue
         wait_until "HTTPS on $name" in_namespace client curl --fail --noproxy '*' --cacert "$work/certificate.pem" \
             --resolve "orders.example:443:${address[$name]}" https://orders.example/
-        in_namespace client python3 scripts/production_client.py "$work/certificate.pem" "${address[$name]}" >"$work/requests-$name-https.log" &
+        in_namespace client python3 scripts/labs/production_client.py "$work/certificate.pem" "${address[$name]}" >"$work/requests-$name-https.log" &
     done
     disown -a
 }

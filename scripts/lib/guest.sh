@@ -7,8 +7,8 @@
 #   GUEST_MIRROR   the Debian mirror (default: that of debootstrap)
 #   GUEST_ACCEL    kvm or tcg; the default is emulation (tcg), because KVM can hang inside of another virtual machine
 : "${work:?}"
-# shellcheck source=scripts/hosts.sh
-program=mesita . scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+program=mesita . scripts/lib/hosts.sh
 # A later run with the same folder finds the namespace again.
 prefix=mesita-guest-$(cksum <<<"$work" | cut -d' ' -f1)
 

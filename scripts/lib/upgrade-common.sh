@@ -2,11 +2,11 @@
 # What upgrade.sh and upgrade-laptop.sh share: the programs `old` and `new`, the hosts, and checks that count their failures.
 # The argument of the script is the commit of the old program.
 commit=${1:-$(<scripts/PREVIOUS)}
-previous=${MESITA_PREVIOUS:-$(scripts/previous.sh "$commit")}
+previous=${MESITA_PREVIOUS:-$(scripts/test-tools/previous.sh "$commit")}
 work=$(mktemp -d)
 program=$work/old
-# shellcheck source=scripts/hosts.sh
-. scripts/hosts.sh
+# shellcheck source=scripts/lib/hosts.sh
+. scripts/lib/hosts.sh
 trap cleanup EXIT
 trap "exit 143" TERM
 cp "$previous" "$work/old"

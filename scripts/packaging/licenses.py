@@ -2,7 +2,7 @@
 """Prints the licence texts of the crates that a package links on this platform: licenses.py PACKAGE
 
 It searches the whole source of each crate, so it also finds the licences of bundled code, as in ring and zstd-sys. For a crate
-that was published without a text, it takes scripts/licenses/CRATE.txt, or else the Apache License if the crate offers that,
+that was published without a text, it takes scripts/packaging/licenses/CRATE.txt, or else the Apache License if the crate offers that,
 because this text names no copyright holder. Any other crate without a text is an error.
 """
 
@@ -14,7 +14,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 
-SCRIPTS = Path(__file__).resolve().parent
+SCRIPTS = Path(__file__).resolve().parents[1]
 LICENSE_PATH = re.compile(r"licen[cs]e|copying", re.IGNORECASE)
 NOTICE_NAME = re.compile(r"notice|copyright", re.IGNORECASE)
 SOURCE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh", ".toml", ".yml", ".yaml"}
@@ -62,7 +62,7 @@ def license_texts(crate: Crate) -> dict[str, str]:
             has_license |= bool(LICENSE_PATH.search(name.parts[0])) and len(text) >= MIN_TEXT_LENGTH
     if has_license:
         return texts
-    supplied = SCRIPTS / "licenses" / f"{crate.name}.txt"
+    supplied = SCRIPTS / "packaging/licenses" / f"{crate.name}.txt"
     if supplied.exists():
         return texts | {crate.license: supplied.read_text(encoding="utf-8")}
     if " AND " not in crate.license and "Apache-2.0" in re.split(r" OR | ?/ ?", crate.license):
@@ -75,7 +75,7 @@ def main() -> None:
         sys.exit(__doc__)
     crates = {crate: license_texts(crate) for crate in linked_crates(sys.argv[1])}
     if missing := [crate.name for crate, texts in crates.items() if not texts]:
-        sys.exit("\n".join(f"{name} has no licence text: put it into scripts/licenses/{name}.txt" for name in missing))
+        sys.exit("\n".join(f"{name} has no licence text: put it into scripts/packaging/licenses/{name}.txt" for name in missing))
     print(INTRODUCTION)
     files_by_text = defaultdict(list)
     for crate, texts in crates.items():

@@ -1,4 +1,4 @@
-"""The hosts of one column. `lab.sh` keeps them, and the functions of `scripts/hosts.sh` act on them."""
+"""The hosts of one column. `lab.sh` keeps them, and the functions of `scripts/lib/hosts.sh` act on them."""
 
 import os
 import re

@@ -109,7 +109,7 @@ def make_skeleton(root: Path) -> None:
 
 
 def install_busybox(root: Path) -> None:
-    found = subprocess.run([SCRIPTS / "busybox.sh"], stdout=subprocess.PIPE, text=True, check=True)
+    found = subprocess.run([SCRIPTS / "test-tools/busybox.sh"], stdout=subprocess.PIPE, text=True, check=True)
     shutil.copy(found.stdout.strip(), root / "bin/busybox")
     run("chroot", root, "/bin/busybox", "--install", "-s", "/bin")
 

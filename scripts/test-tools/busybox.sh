@@ -2,9 +2,9 @@
 # Prints the path of a static BusyBox, from which the tests make their container image. It keeps the program in
 # FOLDER (target/tmp/programs), and installs nothing. Sources, in this order: the PATH, the package busybox-static of the
 # machine's distribution, and the image busybox:musl.
-# Usage: scripts/busybox.sh [FOLDER]
+# Usage: scripts/test-tools/busybox.sh [FOLDER]
 set -euo pipefail
-folder=${1:-$(dirname "$0")/../target/tmp/programs}
+folder=${1:-$(dirname "$0")/../../target/tmp/programs}
 mkdir -p "$folder"
 folder=$(cd "$folder" && pwd)
 program=$folder/busybox

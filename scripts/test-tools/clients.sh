@@ -3,7 +3,7 @@
 # tasks inherit no variables, so they need an interpreter that finds its packages by itself. What was installed for the
 # same versions is used again.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 unset PYTHONPATH
 target=target/clients
 requirements=tests/clients/requirements.txt

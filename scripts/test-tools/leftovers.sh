@@ -2,7 +2,7 @@
 # Counts what a test run left behind: processes, containers, directories and network namespaces that
 # carry its MESITA_RUN_ID. Fails when there is any.
 set -euo pipefail
-run_id=${1:?usage: scripts/leftovers.sh RUN_ID}
+run_id=${1:?usage: scripts/test-tools/leftovers.sh RUN_ID}
 left=0
 
 for environ in /proc/[0-9]*/environ; do

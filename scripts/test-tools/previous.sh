@@ -3,7 +3,7 @@
 #
 # The default is the commit in scripts/PREVIOUS. What was built for a commit is used again.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 wanted=${1:-$(<scripts/PREVIOUS)}
 if ! commit=$(git rev-parse --quiet --verify "$wanted^{commit}"); then
     echo "this clone does not have the commit $wanted: fetch it (git fetch --unshallow)" >&2

@@ -2,7 +2,7 @@
 # Installs Spark below target, unless it is there, and prints its directory. It also supplies the mesos jar against which
 # the JVM driver compiles.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 version=3.5.10
 target=$PWD/target/pyspark-$version
 if [ ! -e "$target/installed" ]; then

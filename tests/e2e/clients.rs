@@ -1,7 +1,7 @@
 //! Programs of others that speak the APIs of Apache Mesos and Marathon, unmodified. Each runs to its end against a
 //! cluster.
 //!
-//! `scripts/clients.sh` installs them. `tests/clients` has a driver for each one, which uses it as its documentation
+//! `scripts/test-tools/clients.sh` installs them. `tests/clients` has a driver for each one, which uses it as its documentation
 //! shows, and fails if it does not see what it expects.
 
 use std::path::PathBuf;

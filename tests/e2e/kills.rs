@@ -1,6 +1,6 @@
 //! Kills a whole cluster with `kill -9` at random moments, again and again, over one data directory.
 //!
-//! `MESITA_KILLS` sets how often (the default keeps the suite short, `scripts/kills.sh` does it at length);
+//! `MESITA_KILLS` sets how often (the default keeps the suite short, `scripts/checks/kills.sh` does it at length);
 //! `MESITA_SEED` repeats a run.
 
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! `mesita export --to kubernetes`. `scripts/check_kubernetes.py` gives such manifests to a real API server.
+//! `mesita export --to kubernetes`. `scripts/checks/check_kubernetes.py` gives such manifests to a real API server.
 
 use std::fs;
 use std::process::Output;

@@ -1,7 +1,7 @@
 //! Many clients keep event streams open, and some of them never read. The others must get every event, and the memory of
 //! the master must stay bounded.
 //!
-//! `scripts/streams.sh` opens a thousand streams of each kind, and prints what they cost.
+//! `scripts/checks/streams.sh` opens a thousand streams of each kind, and prints what they cost.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! Tests a cluster with one node on the previous version. `MESITA_PREVIOUS` is the path of that program
-//! (`scripts/previous.sh` builds it).
+//! (`scripts/test-tools/previous.sh` builds it).
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Follows the tutorials for a laptop and for a framework: saves their files, gives each command of their `console` blocks to a
-//! shell, and compares the output with the page. `scripts/tutorial.sh` follows the tutorials for servers.
+//! shell, and compares the output with the page. `scripts/labs/tutorial.sh` follows the tutorials for servers.
 //!
 //! The tests replace the ports and the image of a page, and mask what differs between runs (ids, ports, times) on both sides. In a
 //! page, `…` stands for the rest of a line.

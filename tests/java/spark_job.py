@@ -1,4 +1,4 @@
-"""The job of scripts/spark.sh: sums numbers by key, and checks the result.
+"""The job of scripts/labs/spark.sh: sums numbers by key, and checks the result.
 
 Each argument is a directory, and stands for one run. Its reducers announce themselves there, and wait for the file
 `go`, so that a fault always hits the middle of a shuffle.

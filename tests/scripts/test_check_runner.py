@@ -1,4 +1,4 @@
-"""Tests scripts/check-runner.sh with small checks in a repository of their own."""
+"""Tests scripts/lib/check-runner.sh with small checks in a repository of their own."""
 
 import os
 import shlex
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-RUNNER = Path(__file__).resolve().parents[2] / "scripts/check-runner.sh"
+RUNNER = Path(__file__).resolve().parents[2] / "scripts/lib/check-runner.sh"
 TIMEOUT_SECONDS = 60
 COMMIT = "git -c user.name=test -c user.email=test@example.org commit --quiet --allow-empty --message test"
 

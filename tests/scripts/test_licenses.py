@@ -1,4 +1,4 @@
-"""Tests scripts/licenses.py."""
+"""Tests scripts/packaging/licenses.py."""
 
 import subprocess
 from pathlib import Path
@@ -9,7 +9,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def collect(folder: Path, package: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([ROOT / "scripts/licenses.py", package], cwd=folder, capture_output=True, text=True, check=False)
+    return subprocess.run([ROOT / "scripts/packaging/licenses.py", package], cwd=folder, capture_output=True, text=True, check=False)
 
 
 def test_all_linked_code_has_a_text() -> None:

@@ -45,7 +45,7 @@ def run_id(monkeypatch):
 
 def expect_no_leftovers(run_id):
     variables = {name: value for name, value in os.environ.items() if name != "MESITA_RUN_ID"}
-    command = [ROOT / "scripts/leftovers.sh", run_id]
+    command = [ROOT / "scripts/test-tools/leftovers.sh", run_id]
     found = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     expect_equal("the leftovers", found.stdout, f"0 left behind by run {run_id}\n")
 

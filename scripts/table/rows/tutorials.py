@@ -66,7 +66,7 @@ def check_framework(cell: Cell) -> None:
 
 
 def follow_on_servers(cell: Cell, programs: tuple[str, ...], images: tuple[str, ...]) -> None:
-    """Runs scripts/tutorial.sh, which makes its own hosts, because the page begins with empty servers."""
+    """Runs scripts/labs/tutorial.sh, which makes its own hosts, because the page begins with empty servers."""
     store = cell.hosts.column.store
     require_hosts(store)
     require_programs("jq", "openssl", "pebble", "weed", *programs)
@@ -76,7 +76,7 @@ def follow_on_servers(cell: Cell, programs: tuple[str, ...], images: tuple[str, 
     cell.hosts.close()
     variables = host_variables(store, cell.log.with_suffix(".hosts"))
     variables["MESITA_BIN"] = str(cell.hosts.paths.program)
-    words = [str(cell.hosts.paths.root / "scripts/tutorial.sh"), cell.source.page.stem]
+    words = [str(cell.hosts.paths.root / "scripts/labs/tutorial.sh"), cell.source.page.stem]
     output = (
         Process("tutorial.sh", words, variables, cell.log)
         .finish(TUTORIAL_TIMEOUT_SECONDS)

@@ -1,4 +1,4 @@
-# The stack of scripts/production.sh: a web service behind HTTPS, and its PostgreSQL.
+# The stack of scripts/labs/production.sh: a web service behind HTTPS, and its PostgreSQL.
 name: orders
 
 services:

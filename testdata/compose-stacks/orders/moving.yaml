@@ -1,4 +1,4 @@
-# For scripts/migration.sh: the database may run anywhere, and the web service waits for it.
+# For scripts/labs/migration.sh: the database may run anywhere, and the web service waits for it.
 services:
   db:
     deploy: !reset null

@@ -1,4 +1,4 @@
-# The stack of scripts/server.sh, with worker.json. The times allow for an emulated processor.
+# The stack of scripts/labs/server.sh, with worker.json. The times allow for an emulated processor.
 name: server
 
 services:

@@ -31,7 +31,7 @@ struct Name(String);
 
 impl Drop for Name {
     fn drop(&mut self) {
-        // This removes the virtual cables, too. If it fails, the test says so, and `scripts/leftovers.sh` counts the
+        // This removes the virtual cables, too. If it fails, the test says so, and `scripts/test-tools/leftovers.sh` counts the
         // namespace.
         let mut ip = Command::new("ip");
         match ip.args(["netns", "del", &self.0]).output() {

@@ -1,4 +1,4 @@
-//! The static BusyBox of the tests, which `scripts/busybox.sh` keeps below `target`.
+//! The static BusyBox of the tests, which `scripts/test-tools/busybox.sh` keeps below `target`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +19,7 @@ pub(crate) fn busybox() -> Option<PathBuf> {
 /// Fetches the program unless it is there. The script says why it fails.
 pub(super) fn fetch() {
     if !path().exists() {
-        let mut script = Command::new(file("scripts/busybox.sh"));
+        let mut script = Command::new(file("scripts/test-tools/busybox.sh"));
         let output = script.arg(folder()).output().expect("the script runs");
         if !output.status.success() {
             eprint!("{}", String::from_utf8_lossy(&output.stderr));

@@ -71,7 +71,7 @@ impl Need {
     fn texts(self) -> (&'static str, &'static str) {
         match self {
             Self::Docker => ("no Docker engine answers this user", "start one, and join the group `docker`"),
-            Self::Busybox => ("there is no static BusyBox", "run scripts/busybox.sh to see why"),
+            Self::Busybox => ("there is no static BusyBox", "run scripts/test-tools/busybox.sh to see why"),
             Self::SecondEngine => ("`dockerd` is missing, for a second engine", "put it on the PATH"),
             Self::Root => ("this user is not root", "run the tests as root"),
             Self::NetworkTools => {
@@ -79,13 +79,15 @@ impl Need {
             }
             Self::Python => ("`python3` is missing", "install Python 3"),
             Self::Pytest => ("pytest is missing", "install it for `python3`"),
-            Self::Clients => ("Toil and the other Mesos clients are missing", "run scripts/clients.sh"),
+            Self::Clients => {
+                ("Toil and the other Mesos clients are missing", "run scripts/test-tools/clients.sh")
+            }
             Self::Sshd => ("`sshd` or `ssh` is missing", "install openssh-server"),
             Self::Browser => ("`chromium` is missing", "install Chromium"),
             Self::Pebble => ("the ACME server `pebble` is missing", "install Pebble"),
             Self::SeaweedFs => ("the S3 store `weed` is missing", "install SeaweedFS"),
             Self::PreviousVersion => {
-                ("the previous version is not built", "set MESITA_PREVIOUS=$(scripts/previous.sh)")
+                ("the previous version is not built", "set MESITA_PREVIOUS=$(scripts/test-tools/previous.sh)")
             }
             Self::MemoryLimits => ("this user cannot limit memory", "run the tests as root"),
             Self::Freezer => ("there is no freezer of cgroup v1", "use a machine that mounts it"),
