@@ -282,6 +282,8 @@ fn a_full_disk_loses_nothing_that_was_acknowledged() {
     let data = folder.path().join("disk/node");
     let mut node = Node::start(&data, &["--bootstrap"]);
     assert!(data.join("ballast").exists());
+    // Apps fill a disk slowly, so they get only the last part.
+    fill_up(&folder.path().join("disk/other"), 44 << 20);
     let (mut acknowledged, unknown) = create_until_it_fails(&node.master(), "app", 5_000, 60_000);
     assert!(acknowledged.len() > 20, "{}", acknowledged.len());
     // The store may free temporary space. Take most of it, so that little is left from here on.
