@@ -163,7 +163,8 @@ impl Cluster {
         A: Copy + Into<Part>,
         B: Copy + Into<Part>,
     {
-        let (from, to) = (self.all_known(from)?, self.all_known(to)?);
+        let from = self.all_known(from)?;
+        let to = self.all_known(to)?;
         for from in from {
             for to in to.iter().filter(|to| **to != from) {
                 self.note(format!("messages from the {from} to the {to} are dropped"));
@@ -237,7 +238,8 @@ impl Cluster {
     pub fn tasks(&self) -> Vec<Task> {
         let fakes = self.fault_injector.fakes().iter();
         let of = |(agent, fake): &(usize, Arc<FakeContainerizer>)| {
-            let (agent, fake) = (*agent, Arc::clone(fake));
+            let agent = *agent;
+            let fake = Arc::clone(fake);
             fake.running().into_iter().map(move |spec| Task { spec, agent, fake: Arc::clone(&fake) })
         };
         fakes.flat_map(of).collect()

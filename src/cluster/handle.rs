@@ -138,7 +138,8 @@ impl Cluster {
     /// # Errors
     /// The cluster refuses the definition. The error has the answer of Marathon's API.
     pub async fn deploy(&self, app: Value) -> Result<(), ClusterError> {
-        let (apps, restart) = (vec![app], Vec::new());
+        let apps = vec![app];
+        let restart = Vec::new();
         let request =
             Request::PutApps { apps, mode: Mode::Update, path_names_app: false, force: true, restart };
         match self.marathon().call(request, None).await {

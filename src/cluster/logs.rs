@@ -84,7 +84,8 @@ impl Logs {
 
 /// The last lines of the task output files that were written last, with their paths below the cluster's directory.
 pub(super) fn written_last(root: &Path) -> Vec<(String, Vec<String>)> {
-    let (mut waiting, mut found) = (vec![root.to_owned()], Vec::new());
+    let mut waiting = vec![root.to_owned()];
+    let mut found = Vec::new();
     while let Some(folder) = waiting.pop() {
         // Skip files and directories that are removed in the meantime.
         for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {

@@ -180,7 +180,8 @@ impl Cluster {
         let found = marathon.call(Request::GetApp { id: id.to_owned(), embed }, None).await;
         let answer = found.map_err(|refusal| vec![refusal.to_string()])?.body;
         let app: ListedApp = readable_part(&answer["app"]);
-        let (wanted, running) = (app.instances, app.tasks_running);
+        let wanted = app.instances;
+        let running = app.tasks_running;
         let healthy = if app.health_checks.is_empty() { running } else { app.tasks_healthy };
         if app.deployments.is_empty() && running == wanted && healthy == wanted {
             return Ok(());

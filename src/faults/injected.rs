@@ -199,7 +199,8 @@ impl FaultApi for InjectedFaults {
     }
 
     async fn heal_after(&self, id: u64, ms: u64) -> Result<ActiveFault, ApiError> {
-        let (active, shared) = (self.get(id).await?, Arc::downgrade(&self.0));
+        let active = self.get(id).await?;
+        let shared = Arc::downgrade(&self.0);
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(ms)).await;
             let Some(faults) = shared.upgrade().map(Self) else { return };
@@ -268,7 +269,8 @@ impl SharedFaults {
     }
 
     async fn lose_agent(&self, number: usize) -> Result<ActiveFault, ApiError> {
-        let (agents, fault) = (self.agents()?, Fault::LostAgent(number));
+        let agents = self.agents()?;
+        let fault = Fault::LostAgent(number);
         if let Some(earlier) = self.active().into_iter().find(|active| active.fault == fault) {
             return Ok(earlier);
         }

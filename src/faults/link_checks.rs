@@ -63,7 +63,8 @@ pub(super) async fn check(services: &dyn MarathonApi, fault: &Fault) -> Result<C
     if let Fault::Link(link) = fault {
         link.effect.check()?;
     }
-    let (projects, name) = (projects(services).await?, fault.project().unwrap_or_default());
+    let projects = projects(services).await?;
+    let name = fault.project().unwrap_or_default();
     let Some(project) = projects.iter().find(|project| project.name == name) else {
         let known = projects.iter().map(|project| project.name.as_str());
         return Err(absent("the cluster has no project", name, known.collect()));
@@ -98,7 +99,8 @@ async fn linked_services(
 /// Checks that the services at the ends of a link run in containers, and that a fault can tell their packets from others.
 fn check_ends(all: &[LinkedService], link: &LinkFault) -> Result<(), ApiError> {
     let [from, to] = link.ends()?.map(|end| end.peer);
-    let (at_from, at_to) = (services_at(all, link, from)?, services_at(all, link, to)?);
+    let at_from = services_at(all, link, from)?;
+    let at_to = services_at(all, link, to)?;
     if let Some(LinkedService { name, .. }) = at_from.iter().chain(&at_to).find(|one| one.is_process) {
         return Err(ApiError::Invalid(format!(
             "faults of links need containers, but {name} runs as a process"
@@ -109,7 +111,8 @@ fn check_ends(all: &[LinkedService], link: &LinkFault) -> Result<(), ApiError> {
         let Some(replica) = near.first().and_then(|one| one.replica.as_ref()) else { continue };
         let is_single = number.is_some() || name != replica.service;
         if is_single && replica.has_primary && far.iter().any(|one| one.replica.is_none()) {
-            let (own, service) = (replica.name(), &replica.service);
+            let own = replica.name();
+            let service = &replica.service;
             return Err(ApiError::Invalid(format!(
                 "clients reach {service} through mesita's proxy, so this fault would miss them; name {service} instead of {own}, or break the link between {own} and {service} to cut it off from the other replicas"
             )));
@@ -173,7 +176,9 @@ mod tests {
             LinkedService { replica: Some(own.clone()), ..plain(&own.name()) }
         };
         let all = [plain("web"), replica("db", 1, true), replica("db", 2, true), replica("etcd", 1, false)];
-        let (project, from, to) = ("shop".to_owned(), from.to_owned(), to.to_owned());
+        let project = "shop".to_owned();
+        let from = from.to_owned();
+        let to = to.to_owned();
         let link = LinkFault { project, from, to, one_way: false, effect: LinkEffect::Cut };
         check_ends(&all, &link).err().map(|error| error.to_string())
     }

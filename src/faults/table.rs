@@ -53,7 +53,9 @@ impl FaultTable {
             )));
         }
         self.last_id += 1;
-        let (id, since, description) = (self.last_id, now.rfc3339_millis(), fault.to_string());
+        let id = self.last_id;
+        let since = now.rfc3339_millis();
+        let description = fault.to_string();
         Ok((ActiveFault { id, fault, since, description, packets: 0, links: Vec::new() }, replaced))
     }
 
@@ -110,7 +112,9 @@ mod tests {
     /// `link` is `a>b` for one direction, and `a=b` for both.
     fn fault(project: &str, link: &str, effect: LinkEffect) -> Fault {
         let (from, to) = link.split_once(['>', '=']).expect("two services");
-        let (project, from, to) = (project.to_owned(), from.to_owned(), to.to_owned());
+        let project = project.to_owned();
+        let from = from.to_owned();
+        let to = to.to_owned();
         Fault::Link(LinkFault { project, from, to, one_way: link.contains('>'), effect })
     }
 
@@ -123,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_fault_leaves_the_earlier_ones_of_its_kind_until_the_table_is_full() {
-        let (mut table, delay) = (FaultTable::default(), |ms| LinkEffect::Delay { ms, jitter_ms: 0 });
+        let mut table = FaultTable::default();
+        let delay = |ms| LinkEffect::Delay { ms, jitter_ms: 0 };
         let all =
             (1..=102).flat_map(|ms| inject(&mut table, fault("shop", "web>db", delay(ms))).expect("taken"));
         assert_eq!(all.collect::<Vec<_>>(), [100, 101]);

@@ -62,7 +62,8 @@ impl Source {
         let context = match (&build.context, &build.dockerfile) {
             (BuildContext::Folder(context), _) => context,
             (BuildContext::Remote(address), Dockerfile::Path(path)) => {
-                let (remote, dockerfile) = (Some(address.clone()), path.clone());
+                let remote = Some(address.clone());
+                let dockerfile = path.clone();
                 return Ok(Self { remote, folders, dockerfile, _own_folder: None });
             }
             (BuildContext::Remote(address), Dockerfile::Inline(_)) => {

@@ -39,7 +39,8 @@ pub(super) async fn build(
 ) -> Result<(), BuildFailure> {
     let mut command = buildx();
     let targets = &with_pipes_as_variables(service, targets, &mut command)?;
-    let (mut file, name) = (bake::file(targets, options.purpose), bake::target_name(service, targets));
+    let mut file = bake::file(targets, options.purpose);
+    let name = bake::target_name(service, targets);
     file["target"][&name]["tags"] = json!(names);
     command.args(["bake", "--file", "-", "--progress", "plain"]);
     if let BuilderChoice::Named(builder) = &options.builder {
@@ -114,7 +115,8 @@ async fn run(mut command: Command, file: &str, show: Show<'_>) -> io::Result<Res
     drop(command);
     let mut lines =
         BufReader::new(tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into())?).split(b'\n');
-    let (mut last_lines, mut problem) = (VecDeque::new(), None);
+    let mut last_lines = VecDeque::new();
+    let mut problem = None;
     while let Some(line) = lines.next_segment().await? {
         let line = String::from_utf8_lossy(&line).trim_end().to_owned();
         if let Some(reason) = line.strip_prefix(ERROR_PREFIX) {

@@ -32,12 +32,14 @@ pub(super) struct Gap {
 }
 
 pub(super) fn gaps(build: &Build, engine: EngineBuilder, options: &ImageOptions) -> Vec<Gap> {
-    let (is_podman, is_current) = (engine == EngineBuilder::Podman, engine == EngineBuilder::BuildKit);
+    let is_podman = engine == EngineBuilder::Podman;
+    let is_current = engine == EngineBuilder::BuildKit;
     let is_key = |path: &PathBuf| path.metadata().is_ok_and(|found| !found.file_type().is_socket());
     let is_layout = |context: &NamedContext| matches!(context, NamedContext::Address(address) if address.starts_with("oci-layout://"));
     let has_contexts = !build.named_contexts.is_empty();
-    let (remove, leave_out, use_docker) =
-        (Some("remove the key"), Some("leave out the flag"), Some("use Docker"));
+    let remove = Some("remove the key");
+    let leave_out = Some("leave out the flag");
+    let use_docker = Some("use Docker");
     let attestation = Some("set it to false").filter(|_| options.is_compose);
     let table = [
         (

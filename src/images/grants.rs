@@ -36,7 +36,8 @@ pub(super) struct Grants {
 impl Grants {
     /// Reads the secrets of a build and finds its agents. Also returns a sentence for each one that is not available.
     pub(super) fn read(build: &Build) -> (Self, Vec<String>) {
-        let (mut grants, mut problems) = (Self::default(), Vec::new());
+        let mut grants = Self::default();
+        let mut problems = Vec::new();
         for (id, source) in &build.secrets {
             let content = match source {
                 BuildSecret::Variable { value, .. } => Ok(value.clone().into_bytes()),

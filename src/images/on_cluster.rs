@@ -30,7 +30,8 @@ pub async fn described_by_cluster(
         project.services.iter().any(|(name, one)| one.build.is_some() && image_of(name, one) == image)
     };
     let asking = project.services.iter().map(async |(name, service)| {
-        let (image, platform) = (image_of(name, service), service.platform.clone());
+        let image = image_of(name, service);
+        let platform = service.platform.clone();
         let pull = match service.pull_policy {
             _ if is_built(&image) => return Ok(None),
             PullPolicy::Always => Pull::Always,

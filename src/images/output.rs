@@ -245,7 +245,8 @@ mod tests {
     fn numbered_steps_have_their_activities_and_their_end_once() {
         let last_number = AtomicU32::new(4);
         let mut output = BuildOutput::new(Some(Numbering { steps: &last_number, service: Some("web") }));
-        let (started, completed) = (Some(Time::default()), Some(Time { seconds: 1, nanos: 250_000_000 }));
+        let started = Some(Time::default());
+        let completed = Some(Time { seconds: 1, nanos: 250_000_000 });
         let steps = vec![BuildStep { started, completed, ..step("1", "[2/2] RUN make") }];
         let activities =
             vec![BuildActivity { name: "naming to web".to_owned(), step: "1".to_owned(), completed }];

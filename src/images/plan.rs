@@ -161,7 +161,8 @@ fn add_build(jobs: &mut Vec<Job>, name: &str, target: &Target, is_built: bool) {
             return;
         }
     }
-    let (service, build) = (name.to_owned(), Box::new(build.clone()));
+    let service = name.to_owned();
+    let build = Box::new(build.clone());
     jobs.push(Job {
         images: BTreeMap::from([(name.to_owned(), image.clone())]),
         origin: Origin::Build { service, build, is_forced: is_built, is_pulled_first: is_pulled },

@@ -77,7 +77,8 @@ async fn attempt(
         None => connection.post(&path, &headers, Bytes::new()).await,
     };
     let (head, mut body) = response.map_err(|error| BuildFailure::Engine(error.to_string()))?.into_parts();
-    let (mut progress, mut received) = (Progress::default(), Vec::new());
+    let mut progress = Progress::default();
+    let mut received = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| BuildFailure::Engine(format!("the engine broke off: {error}")))?;
         received.extend(frame.data_ref().into_iter().flatten());
@@ -205,7 +206,8 @@ impl Progress {
                 let reason = reason.rfind("exit status ").map_or(reason, |at| &reason[at..]);
                 // After an unknown instruction, the engine prints its internal data.
                 let reason = reason.split(" &imagebuilder.").next().unwrap_or(reason);
-                let (step, output) = (self.step.clone(), self.last_lines.clone().into());
+                let step = self.step.clone();
+                let output = self.last_lines.clone().into();
                 BuildFailure::Step { step, problem: reason.to_owned(), output }
             }
             None => BuildFailure::Refused(problem.to_owned()),

@@ -57,7 +57,8 @@ pub(super) async fn run(
         // The labels decide which services share a build.
         jobs = plan(&targets)?;
     }
-    let (logins, steps) = (&request.logins, &AtomicU32::new(0));
+    let logins = &request.logins;
+    let steps = &AtomicU32::new(0);
     let preparation = &Preparation {
         client,
         options,
@@ -211,7 +212,8 @@ impl Preparation<'_> {
                 || "its pull_policy is never".to_owned(),
                 |error| format!("the pull failed: {}", error.problem),
             );
-            let (found, obstacle) = (platform_of(&other), obstacle.into());
+            let found = platform_of(&other);
+            let obstacle = obstacle.into();
             return Err(PrepareError::OtherPlatform { image, services, found, wanted, obstacle });
         }
         Err(failure.map_or(PrepareError::Missing { image, services }, PrepareError::Pull))
@@ -232,7 +234,8 @@ impl Preparation<'_> {
     }
 
     async fn build(&self, job: &Job, service: &str, target: &Target) -> Result<(), PrepareError> {
-        let (services, image) = (job.services(), target.image.clone());
+        let services = job.services();
+        let image = target.image.clone();
         (self.events)(ImageEvent::BuildStarted { image: image.clone(), services: services.clone() });
         let built_by = if self.options.is_dry_run {
             BuiltBy::Engine

@@ -45,7 +45,8 @@ impl Transfers<'_> {
         services: &BTreeMap<String, Service>,
         rules: PullRules,
     ) -> Result<(), PrepareError> {
-        let (mut wanted, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut wanted = Vec::new();
+        let mut seen = BTreeSet::new();
         let hooks = hooks_as_services(services);
         for (name, service) in services.iter().chain(hooks.iter().map(|(name, hook)| (name, hook))) {
             match (self.reason_to_skip(service, rules).await?, service.image.clone()) {
@@ -174,7 +175,9 @@ fn hooks_as_services(services: &BTreeMap<String, Service>) -> Vec<(String, Servi
         let hooks = service.hooks.iter().flat_map(|hooks| &hooks.pre_start);
         for image in hooks.filter_map(|hook| hook.image.clone()) {
             let mut copy = service.clone();
-            (copy.image, copy.build, copy.platform) = (Some(image), None, None);
+            copy.image = Some(image);
+            copy.build = None;
+            copy.platform = None;
             if copy.pull_policy == PullPolicy::Build {
                 copy.pull_policy = PullPolicy::Missing;
             }

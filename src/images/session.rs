@@ -78,9 +78,11 @@ impl Session {
 
     /// Answers the engine until it closes the session.
     pub(super) async fn serve(self) {
-        let (answers, grants) = (self.answers, self.grants);
+        let answers = self.answers;
+        let grants = self.grants;
         let respond = service_fn(move |request: HttpRequest<Incoming>| {
-            let (answers, grants) = (Arc::clone(&answers), Arc::clone(&grants));
+            let answers = Arc::clone(&answers);
+            let grants = Arc::clone(&grants);
             async move {
                 let path = request.uri().path();
                 if path == METHODS[0] {

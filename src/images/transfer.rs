@@ -37,9 +37,11 @@ type Paths = Arc<Mutex<Vec<String>>>;
 
 /// Sends files until the engine has all of them. Reports a failure to the engine, which then ends the build with it.
 pub(super) async fn send(files: Files, requests: Streaming<Packet>, packets: Packets) {
-    let (folder, paths) = (files.folder.clone(), Paths::default());
+    let folder = files.folder.clone();
+    let paths = Paths::default();
     let describe = {
-        let (paths, packets) = (Arc::clone(&paths), packets.clone());
+        let paths = Arc::clone(&paths);
+        let packets = packets.clone();
         blocking(move || describe(&files, &paths, &packets))
     };
     let sent = tokio::try_join!(describe, answer(&folder, &paths, requests, &packets));
@@ -85,7 +87,8 @@ async fn answer(
                 let place = usize::try_from(id).unwrap_or(usize::MAX);
                 let path = paths.lock().unwrap_or_else(PoisonError::into_inner).get(place).cloned();
                 let path = path.ok_or_else(|| format!("there is no file with the number {id}"))?;
-                let (file, packets) = (folder.join(&path), packets.clone());
+                let file = folder.join(&path);
+                let packets = packets.clone();
                 blocking(move || send_content(&file, &path, id, &packets).map_err(|error| error.to_string()))
                     .await?;
             }

@@ -74,7 +74,8 @@ pub(super) fn publish_in(PublishedPorts { address, range }: &PublishedPorts, app
         return;
     };
     let flags = std::mem::take(mappings).into_iter().map(|mapping| {
-            let (port, protocol) = (&mapping["containerPort"], mapping["protocol"].as_str().unwrap_or("tcp"));
+            let port = &mapping["containerPort"];
+            let protocol = mapping["protocol"].as_str().unwrap_or("tcp");
             json!({ "key": "publish", "value": format!("{address}:{}-{}:{port}/{protocol}", range.start(), range.end()) })
         });
     if let Some(parameters) = app.pointer_mut("/container/docker/parameters").and_then(Value::as_array_mut) {
@@ -115,7 +116,8 @@ impl Forwarder {
         }
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
-        let (address, _context) = (listener.local_addr()?, self.runtime.enter());
+        let address = listener.local_addr()?;
+        let _context = self.runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         self.runtime.spawn(accept(listener, self.remote.clone(), key.clone()));
         addresses.insert(key, address);
@@ -157,7 +159,8 @@ async fn accept(listener: tokio::net::TcpListener, remote: RemoteProject, (upstr
                 continue;
             }
         };
-        let (remote, upstream) = (remote.clone(), upstream.clone());
+        let remote = remote.clone();
+        let upstream = upstream.clone();
         tokio::spawn(async move {
             if let Err(error) = Box::pin(forward(&mut near, &remote, &upstream, port)).await {
                 // A reset tells the client that something went wrong. An ordinary end would look like an empty answer.

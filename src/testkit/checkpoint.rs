@@ -269,7 +269,8 @@ pub(super) async fn restore_volumes(
     directory: &Path,
     scope: RestoreScope,
 ) -> Result<RestoredServices, ProjectError> {
-    let (path, archive) = (directory.join(MANIFEST_FILE), directory.join(ARCHIVE_FILE));
+    let path = directory.join(MANIFEST_FILE);
+    let archive = directory.join(ARCHIVE_FILE);
     if !path.exists() {
         return Err(ProjectError::Invalid(format!("there is no checkpoint in {}", directory.display())));
     }
@@ -318,7 +319,8 @@ fn unaffected_services(manifest: &Manifest, containers: &[ServiceContainer]) -> 
 async fn survey(
     remote: &RemoteProject,
 ) -> Result<(ProjectStatus, Vec<ServiceContainer>, String), ProjectError> {
-    let (status, containers) = (remote.status().await?, remote.engine.list().await?);
+    let status = remote.status().await?;
+    let containers = remote.engine.list().await?;
     heal_project(&remote.target, remote.name()).await?;
     volume_archive::remove_helpers(&remote.engine).await?;
     let image = containers.iter().find_map(|container| container.summary.image_id.clone());

@@ -99,7 +99,8 @@ impl Output {
             }
             std::future::pending().await
         };
-        let (mut stdout_bytes, mut stderr) = (Vec::new(), Vec::new());
+        let mut stdout_bytes = Vec::new();
+        let mut stderr = Vec::new();
         let reading = async {
             while let Some(chunk) = output.next().await {
                 match chunk? {

@@ -73,7 +73,8 @@ impl Deployment {
 
     /// See `Project::wait_healthy`.
     pub(super) async fn wait_healthy(&self, timeout: Duration) -> Result<(), ProjectError> {
-        let (remote, mut waiting) = (self.remote()?, Vec::new());
+        let remote = self.remote()?;
+        let mut waiting = Vec::new();
         let mut outcome =
             remote.within(timeout, "the project to be healthy", self.poll_health(&mut waiting)).await;
         if let Err(ProjectError::Timeout { awaited, .. }) = &mut outcome
@@ -97,7 +98,8 @@ impl Deployment {
             .collect();
         let client = self.remote.client()?;
         let apps = Vec::from_iter(definitions.apply.services.iter().map(|service| service.app.clone()));
-        let (mut revived, mut polls) = (BTreeSet::new(), 0_u64);
+        let mut revived = BTreeSet::new();
+        let mut polls = 0_u64;
         loop {
             let mut status = client.status().await?.ok_or(ProjectError::Removed)?;
             // The cluster lists the earlier tasks of a service until a moment after the request to start it.

@@ -27,7 +27,9 @@ pub struct Outage {
 
 impl Link {
     pub(super) fn new(target: &Target, project: &str, from: &str, to: &str) -> Self {
-        let (project, from, to) = (project.to_owned(), from.to_owned(), to.to_owned());
+        let project = project.to_owned();
+        let from = from.to_owned();
+        let to = to.to_owned();
         Self {
             target: target.clone(),
             fault: LinkFault { project, from, to, one_way: false, effect: LinkEffect::Cut },

@@ -56,7 +56,8 @@ impl Service {
     /// # Errors
     /// The source cannot be read, or the destination cannot be written.
     pub async fn copy_in(&self, source: impl AsRef<Path>, destination: &str) -> Result<(), ProjectError> {
-        let (source, files) = (path_text(source.as_ref())?, self.files().await?);
+        let source = path_text(source.as_ref())?;
+        let files = self.files().await?;
         let copied = copy::copy_in(&files.giving_files_to_user(true), &source, destination, true).await;
         copied
             .map_err(|error| ProjectError::Request(format!("cannot write {destination} in {self}: {error}")))
@@ -67,7 +68,8 @@ impl Service {
     /// # Errors
     /// The source does not exist, or the destination cannot be written.
     pub async fn copy_out(&self, source: &str, destination: impl AsRef<Path>) -> Result<(), ProjectError> {
-        let (destination, files) = (path_text(destination.as_ref())?, self.files().await?);
+        let destination = path_text(destination.as_ref())?;
+        let files = self.files().await?;
         let copied = copy::copy_out(&files, source, &destination, true, |_| std::future::ready(Ok(()))).await;
         copied.map_err(|error| ProjectError::Request(format!("cannot copy {source} from {self}: {error}")))
     }

@@ -23,7 +23,8 @@ pub(super) fn next_step(
     checked: &BTreeSet<String>,
     signalled: &BTreeSet<String>,
 ) -> HealthStep {
-    let (mut waiting, mut ended) = (Vec::new(), BTreeSet::new());
+    let mut waiting = Vec::new();
+    let mut ended = BTreeSet::new();
     for (name, service) in status.services.iter().filter(|(_, one)| !one.is_one_off && !one.is_stopped) {
         for task in &service.tasks {
             match task.exit_code {
@@ -68,7 +69,8 @@ mod tests {
     #[test]
     fn only_what_the_test_has_ended_is_started_again() {
         let step = |state: &str, is_healthy, exit_code, signalled: &[&str]| {
-            let (task_id, state) = ("t".to_owned(), state.to_owned());
+            let task_id = "t".to_owned();
+            let state = state.to_owned();
             let task = TaskStatus { task_id, state, is_healthy, exit_code, ..TaskStatus::default() };
             let db = ServiceStatus { scale: 1, tasks: vec![task], ..ServiceStatus::default() };
             let stopped = ServiceStatus { scale: 1, is_stopped: true, ..ServiceStatus::default() };
@@ -80,8 +82,8 @@ mod tests {
                 &signalled,
             )
         };
-        let (waits, revives) =
-            (HealthStep::Wait(vec!["db".to_owned()]), HealthStep::Revive(["db".to_owned()].into()));
+        let waits = HealthStep::Wait(vec!["db".to_owned()]);
+        let revives = HealthStep::Revive(["db".to_owned()].into());
         assert_eq!(step("TASK_RUNNING", Some(true), None, &["t"]), HealthStep::Done);
         assert_eq!(step("TASK_FINISHED", None, Some(0), &[]), HealthStep::Done);
         assert_eq!(step("TASK_RUNNING", None, None, &[]), waits);

@@ -60,8 +60,9 @@ impl ImageBuilds {
         for (name, service) in &mut project.services {
             let image = image_name(&project.name, name, service.image.as_deref());
             if let Some(own) = names.get(&with_tag(&image)) {
-                (service.image, service.build, service.pull_policy) =
-                    (Some(own.clone()), None, PullPolicy::Never);
+                service.image = Some(own.clone());
+                service.build = None;
+                service.pull_policy = PullPolicy::Never;
             }
         }
         Self { project: project.name.clone(), services, names }

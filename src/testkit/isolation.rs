@@ -33,7 +33,8 @@ pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<S
     own_volumes(project, isolation.is_empty, &mut warnings);
     for (name, service) in &mut project.services {
         // Each cluster believes that it has the whole machine, so reservations would only keep services from starting.
-        (service.resources.cpus_reservation, service.resources.memory_reservation_bytes) = (None, None);
+        service.resources.cpus_reservation = None;
+        service.resources.memory_reservation_bytes = None;
         if service.networking.mode == NetworkMode::Host {
             warnings.push(format!("{name} uses the network of the host, so parallel tests share its ports"));
         }
@@ -177,7 +178,8 @@ fn replace_empty_folders(
             && let Some(key) = keys.get(&bind.path)
         {
             // A folder of the host hides the files of the image, too.
-            let (name, labels) = (Some(key.clone()), BTreeMap::new());
+            let name = Some(key.clone());
+            let labels = BTreeMap::new();
             mount.source = MountSource::Volume { name, no_copy: true, subpath: None, labels };
         }
     }
@@ -194,7 +196,9 @@ fn own_volumes(project: &mut Project, is_empty: &dyn Fn(&Path) -> bool, warnings
             !volume.driver_options.is_empty() || volume.driver.as_ref().is_some_and(|name| name != "local");
         if volume.is_external || is_elsewhere && !keeps_options {
             warnings.push(format!("the test gets an empty volume instead of the volume {}", volume.name));
-            (volume.is_external, volume.driver, volume.driver_options) = (false, None, BTreeMap::new());
+            volume.is_external = false;
+            volume.driver = None;
+            volume.driver_options = BTreeMap::new();
         }
         let name = names.entry(volume.name.clone()).or_insert_with(|| format!("{}_{key}", project.name));
         volume.name.clone_from(name);
@@ -212,7 +216,8 @@ mod tests {
     /// The isolated project, its warnings, and its apps as text.
     fn isolated(text: &str) -> (Project, Vec<String>, String) {
         let mut project = project_of(text);
-        let (published, is_empty) = ([("db".to_owned(), 5432)], |path: &Path| path.ends_with("empty"));
+        let published = [("db".to_owned(), 5432)];
+        let is_empty = |path: &Path| path.ends_with("empty");
         let warnings =
             isolate(&mut project, &Isolation { name: "t1", published: &published, is_empty: &is_empty });
         let mapped = apps::apps(&project, &BTreeMap::new(), &apps::Options::default()).expect("apps");
@@ -264,7 +269,8 @@ mod tests {
         let (project, _, _) = isolated(
             "services: {web: {image: a, volumes: ['./empty:/in:ro', './code:/app']}, db: {image: a, volumes: ['./empty:/out']}}",
         );
-        let (web, db) = (&project.services["web"].mounts, &project.services["db"].mounts);
+        let web = &project.services["web"].mounts;
+        let db = &project.services["db"].mounts;
         let source = |target: &str| &web.iter().find(|mount| mount.target == target).expect("mounted").source;
         assert!(
             matches!(db[0].source, MountSource::Volume { no_copy: true, .. })

@@ -42,7 +42,8 @@ impl OwnedProject {
             Builder::new_multi_thread().worker_threads(1).thread_name("mesita-project").enable_all().build();
         let own_runtime =
             built.map_err(|error| ProjectError::Request(format!("a thread cannot start: {error}")))?;
-        let (runtime, files) = (own_runtime.handle().clone(), record.hold_files());
+        let runtime = own_runtime.handle().clone();
+        let files = record.hold_files();
         Ok(Self {
             remote,
             record,
@@ -62,7 +63,8 @@ impl OwnedProject {
 
     /// Has the cluster remove the project with its containers, networks and volumes.
     pub(super) async fn delete(&self) -> Result<(), ProjectError> {
-        let (remote, client) = (&self.remote, self.remote.client()?);
+        let remote = &self.remote;
+        let client = self.remote.client()?;
         let leftovers =
             Leftovers { one_offs: true, unnamed_volumes: true, all_volumes: true, ..Leftovers::default() };
         let removal =
@@ -100,7 +102,8 @@ impl OwnedProject {
 impl Drop for OwnedProject {
     fn drop(&mut self) {
         if !self.has_ended {
-            let (runtime, is_panicking) = (self.runtime.clone(), std::thread::panicking());
+            let runtime = self.runtime.clone();
+            let is_panicking = std::thread::panicking();
             let ending = async {
                 let report = if is_panicking { Some(self.remote.report().await) } else { None };
                 report.into_iter().chain(self.remove().await.err().map(|error| error.to_string())).collect()

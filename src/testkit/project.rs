@@ -238,7 +238,8 @@ impl Project {
         scope: RestoreScope,
         goal: Goal,
     ) -> Result<(), ProjectError> {
-        let (deployment, remote) = (&self.deployment.0, &self.deployment.0.remote);
+        let deployment = &self.deployment.0;
+        let remote = &self.deployment.0.remote;
         let Some(definitions) = self.saved().get(&checkpoint.directory).cloned() else {
             return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
         };

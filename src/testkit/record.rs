@@ -57,8 +57,11 @@ impl ProjectRecord {
         data_dir: &Path,
         images: BTreeSet<String>,
     ) -> Result<Self, ProjectError> {
-        let (directory, engine) = (root()?.join(name), EngineChoice::current().address);
-        let (name, folder, data_dir) = (name.to_owned(), folder.to_owned(), data_dir.to_owned());
+        let directory = root()?.join(name);
+        let engine = EngineChoice::current().address;
+        let name = name.to_owned();
+        let folder = folder.to_owned();
+        let data_dir = data_dir.to_owned();
         let record = Self { name, folder, engine, data_dir, images, directory };
         let write = || {
             private_directory(&record.directory)?;
@@ -152,7 +155,8 @@ pub(super) fn used_images() -> BTreeSet<String> {
 
 /// Removes the projects of processes that were killed, with the temporary directories of their clusters. Returns what stays.
 pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> {
-    let (here, mut problems) = (owner::place(), Vec::new());
+    let here = owner::place();
+    let mut problems = Vec::new();
     for record in
         ProjectRecord::all().iter().filter(|record| owner::look(&record.directory, &here) == Owner::Gone)
     {

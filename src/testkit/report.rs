@@ -65,8 +65,8 @@ async fn last_lines(engine: &ProjectContainers) -> Result<Vec<String>, ClientErr
     for container in engine.list().await? {
         let range = LogRange { tail: Some(REPORTED_LINES), ..LogRange::default() };
         let written = read_log(engine, vec![container.clone()], range).await?;
-        let (title, state) =
-            (if written.is_empty() { "no output" } else { "the last lines" }, container.state());
+        let title = if written.is_empty() { "no output" } else { "the last lines" };
+        let state = container.state();
         let name = match container.is_one_off {
             true => container.name.clone(),
             false => format!("{}-{}", container.service, container.number),
@@ -83,7 +83,8 @@ pub(super) async fn read_log(
     containers: Vec<ServiceContainer>,
     range: LogRange,
 ) -> Result<Vec<LogLine>, ClientError> {
-    let (mut monitor, mut lines) = (Monitor::read(engine, containers, range), Vec::new());
+    let mut monitor = Monitor::read(engine, containers, range);
+    let mut lines = Vec::new();
     while let Some((_, activity)) = monitor.next().await? {
         if let Activity::Wrote(written) = activity {
             lines.extend(written);

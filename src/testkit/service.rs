@@ -180,7 +180,8 @@ impl Service {
     /// # Errors
     /// The service does not run.
     pub async fn kill(&self) -> Result<(), ProjectError> {
-        let (killed, remote) = (self.send("KILL").await?, self.deployment.remote()?);
+        let killed = self.send("KILL").await?;
+        let remote = self.deployment.remote()?;
         let noticing = async {
             while self
                 .tasks()
@@ -219,7 +220,8 @@ impl Service {
     /// # Errors
     /// The time is over.
     pub async fn wait_exit(&self, timeout: Duration) -> Result<i32, ProjectError> {
-        let (container, remote) = (self.container().await?, self.deployment.remote()?);
+        let container = self.container().await?;
+        let remote = self.deployment.remote()?;
         let waiting = async {
             let mut engine = remote.engine.clone();
             engine.client.set_timeout(timeout.saturating_mul(2));
@@ -331,7 +333,8 @@ impl Service {
 
     /// Sends a signal, and returns the ids of the tasks that got it.
     async fn send(&self, signal: &str) -> Result<BTreeSet<String>, ProjectError> {
-        let (containers, engine) = (self.running_containers().await?, &self.deployment.remote.engine);
+        let containers = self.running_containers().await?;
+        let engine = &self.deployment.remote.engine;
         let is_meant =
             |task: &TaskStatus| containers.iter().any(|one| task.container.as_ref() == Some(&one.name));
         let tasks: BTreeSet<String> =
@@ -343,7 +346,8 @@ impl Service {
     }
 
     async fn set_paused(&self, is_paused: bool) -> Result<(), ProjectError> {
-        let (mut containers, engine) = (self.running_containers().await?, &self.deployment.remote.engine);
+        let mut containers = self.running_containers().await?;
+        let engine = &self.deployment.remote.engine;
         containers.retain(|container| (container.state() == "paused") != is_paused);
         Ok(try_join_all(containers.iter().map(|one| engine.set_paused(&one.id, is_paused)))
             .await
@@ -368,7 +372,8 @@ impl Service {
         self.check_defined()?;
         let project = &self.deployment.definitions().loaded.project;
         let first = self.services().pop_first().unwrap_or_default();
-        let (owner, published) = (network_owner(project, &first), self.published(protocol));
+        let owner = network_owner(project, &first);
+        let published = self.published(protocol);
         let is_internal = |key: &String| project.networks.get(key).is_some_and(|network| network.is_internal);
         let remedy = match project.services.get(owner).map(|service| &service.networking.mode) {
             Some(NetworkMode::Host) => return Ok(None),

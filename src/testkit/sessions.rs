@@ -21,7 +21,8 @@ impl Service {
     /// The service does not run, the program does not exist, or the time is over. Then the command may go on.
     pub async fn exec(&self, command: impl Into<Command>) -> Result<Output, ProjectError> {
         let Command { words, input, user, directory, environment, timeout } = command.into();
-        let (container, remote) = (self.running_container().await?, self.deployment.remote()?);
+        let container = self.running_container().await?;
+        let remote = self.deployment.remote()?;
         let awaited = format!("{words:?} in {self}");
         let running = async {
             let command = ExecCommand { argv: words, environment, user, directory, ..ExecCommand::default() };
@@ -42,7 +43,8 @@ impl Service {
     /// # Errors
     /// The container cannot start, or the time is over.
     pub async fn run(&self, command: impl Into<Command>) -> Result<Output, ProjectError> {
-        let (command, remote) = (command.into(), self.deployment.remote()?);
+        let command = command.into();
+        let remote = self.deployment.remote()?;
         let (task, apply) = Box::pin(self.one_off(&command)).await?;
         let client = remote.client()?;
         let running = async {

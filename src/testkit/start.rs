@@ -49,7 +49,8 @@ pub struct TestCluster {
 /// # Errors
 /// The files have mistakes, an image cannot be had, or a service fails or takes too long. Nothing is left then.
 pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Project, ProjectError> {
-    let (timeout, reporter) = (options.timeout, &*cluster.reporter);
+    let timeout = options.timeout;
+    let reporter = &*cluster.reporter;
     let read_options = options.clone();
     let reading = tokio::task::spawn_blocking(move || read(&read_options));
     let (loaded, builds, warnings) = reading.await.map_err(ProjectError::of_request)??;

@@ -166,7 +166,8 @@ pub(crate) async fn fault(
 }
 
 async fn carry_out(command: RunningCommand, global: &Global, target: &Target) -> Result<Report, ClientError> {
-    let (client, services) = (FaultClient::new(target)?, MarathonClient::new(target)?);
+    let client = FaultClient::new(target)?;
+    let services = MarathonClient::new(target)?;
     // This comes first, because its error says why a node takes no faults.
     let active = client.list().await?;
     let deployed = services.with_live_instances().await?;
@@ -200,7 +201,8 @@ async fn carry_out(command: RunningCommand, global: &Global, target: &Target) ->
         RunningCommand::Limit { link, bytes_per_second } => (link, LinkEffect::Limit { bytes_per_second }),
     };
     effect.check().map_err(|error| ClientError::with(Exit::Usage, error.to_string()))?;
-    let (Link { from, to, one_way, lasting }, project) = (link, project?.ok_or_else(no_project)?);
+    let Link { from, to, one_way, lasting } = link;
+    let project = project?.ok_or_else(no_project)?;
     inject(&client, &Fault::Link(LinkFault { project, from, to, one_way, effect }), lasting).await
 }
 
@@ -313,7 +315,8 @@ fn list(
         ]);
     }
     let mut report = report(active, if active.is_empty() { Vec::new() } else { table.lines() });
-    let (mut table, mut rows) = (Table::new(&["AGENT", "STATE", "SERVICES"]), Vec::new());
+    let mut table = Table::new(&["AGENT", "STATE", "SERVICES"]);
+    let mut rows = Vec::new();
     for agent in agents {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (service, instances) in deployed {

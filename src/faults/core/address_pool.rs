@@ -44,8 +44,9 @@ mod tests {
             ("10.0.0.0/30", "", "", ""),
             ("fd00::/64", "", "", "fd00::3"),
         ] {
-            let (subnet, range, gateway) =
-                (subnet.parse().unwrap(), range.parse().ok(), gateway.parse().ok());
+            let subnet = subnet.parse().unwrap();
+            let range = range.parse().ok();
+            let gateway = gateway.parse().ok();
             assert_eq!(AddressPool { subnet, range, gateway }.next_address(&taken), expected.parse().ok());
         }
     }

@@ -102,7 +102,8 @@ fn detour_of_any_host(device: u32, source: IpAddr, kind: u16) -> Vec<Vec<u8>> {
 /// and packets that return from the device bypass them. None of this has an effect without such a detour.
 pub(crate) fn prepare_outside(device: u32, device_name: &[u8], route: Route) -> [Vec<u8>; 5] {
     const FRA_IIFNAME: u16 = 3;
-    let (header, returning) = ([family_of(route.peer).0, 0, 0], attribute(FRA_IIFNAME, device_name));
+    let header = [family_of(route.peer).0, 0, 0];
+    let returning = attribute(FRA_IIFNAME, device_name);
     [
         message(
             RTM_NEWROUTE,
@@ -191,7 +192,8 @@ mod tests {
         let mapped = |last| Ipv4Addr::new(10, 0, 0, last).to_ipv6_mapped().octets();
         let socket = [[AF_INET6, 1, 0, 0, 0, 80, 0x9c, 0x40].as_slice(), &mapped(3), &mapped(2)].concat();
         let answer = [message(SOCKETS, 0, &socket), message(3, 0, &[0; 4])].concat();
-        let (local, remote) = ("10.0.0.3:80".parse().unwrap(), "10.0.0.2:40000".parse().unwrap());
+        let local = "10.0.0.3:80".parse().unwrap();
+        let remote = "10.0.0.2:40000".parse().unwrap();
         assert_eq!(connections(&answer).collect::<Vec<_>>(), [Connection { local, remote }]);
         assert_eq!(refusal(&answer), None);
         assert_eq!(refusal(&message(2, 0, &(-13_i32).to_ne_bytes())), Some(13));

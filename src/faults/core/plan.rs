@@ -129,7 +129,8 @@ impl BrokenLink {
 
     /// The fault with the present addresses of its ends.
     pub(crate) fn rule(&self, owners: &BTreeMap<IpAddr, &Container>) -> Option<Rule> {
-        let (fault, [from, to]) = (&self.fault, self.fault.ends().ok()?);
+        let fault = &self.fault;
+        let [from, to] = self.fault.ends().ok()?;
         let at = |peer| owners.iter().filter(move |(_, owner)| owner.is_at(self, peer));
         let ends = [(from, to.peer), (to, from.peer)].map(|(end @ LinkEnd { peer, port }, other)| {
             let mut names: BTreeMap<IpAddr, String> = match peer {
@@ -296,7 +297,9 @@ mod tests {
 
     fn cut(from: &str, to: &str) -> BrokenLink {
         let host = to.strip_prefix('@').and_then(|host| host.parse().ok()).into_iter().collect();
-        let (project, from, to) = ("shop".to_owned(), from.to_owned(), to.to_owned());
+        let project = "shop".to_owned();
+        let from = from.to_owned();
+        let to = to.to_owned();
         BrokenLink {
             id: 1,
             fault: LinkFault { project, from, to, one_way: true, effect: LinkEffect::Cut },

@@ -48,7 +48,8 @@ impl Switch {
             lane.next_arrival().is_some()
         });
         self.hits.retain(|id, _| rules.iter().any(|rule| rule.id == *id));
-        (self.rules, self.reachable) = (rules, reachable);
+        self.rules = rules;
+        self.reachable = reachable;
         for packet in waiting {
             self.route(now, classify(&self.rules, &packet), packet);
         }
@@ -139,7 +140,8 @@ impl Switch {
 
 /// The rules that apply to a packet, and their sum.
 fn classify(rules: &[Rule], packet: &Packet) -> (LaneKey, LaneEffects) {
-    let (mut key, mut effects) = (Vec::new(), LaneEffects::default());
+    let mut key = Vec::new();
+    let mut effects = LaneEffects::default();
     for (rule, direction) in rules.iter().filter_map(|rule| Some((rule, rule.direction(packet)?))) {
         key.push((rule.id, direction));
         effects.add(rule, direction);

@@ -156,7 +156,8 @@ fn a_reset_lets_the_handshake_end_and_then_resets_both_ends() {
             .map(|(destination, segment)| (destination, segment.flags, segment.sequence))
             .collect::<Vec<_>>()
     };
-    let (web, db) = (socket(WEB), socket(DB));
+    let web = socket(WEB);
+    let db = socket(DB);
     script.tcp(DB, WEB, SYN | ACK, 1, 0);
     assert_eq!(arrivals(&mut script), [(web, SYN | ACK, 1)]);
     script.tcp(WEB, DB, ACK, 2, 0);
@@ -289,7 +290,8 @@ fn a_container_does_not_escape_a_cut_with_a_second_address() {
 fn a_server_with_a_high_port_has_the_same_side_in_each_connection() {
     for (port, expected) in [(27_017, ["web", "db"]), (50_051, ["web", "db"]), (45_000, ["db", "web"])] {
         for client_port in [33_000, 60_000] {
-            let (web, db) = ((socket(WEB).ip(), client_port).into(), (socket(DB).ip(), port).into());
+            let web = (socket(WEB).ip(), client_port).into();
+            let db = (socket(DB).ip(), port).into();
             for packet in [Packet::forge(web, db, ACK, 0), Packet::forge(db, web, ACK, 0)] {
                 assert_eq!(between(Count).client_and_server(&packet), expected, "{client_port} to {port}");
             }

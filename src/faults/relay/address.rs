@@ -30,8 +30,8 @@ impl AddressRelays {
         bridge: &str,
         address: Ipv4Addr,
     ) -> Result<UnixStream, Box<dyn Error + Send + Sync>> {
-        let (client, name) =
-            (Engine::default().client().await?.clone(), format!("{ADDRESS_RELAY_PREFIX}{address}"));
+        let client = Engine::default().client().await?.clone();
+        let name = format!("{ADDRESS_RELAY_PREFIX}{address}");
         let mut networks = client.list_networks(None).await?.into_iter();
         let network = networks
             .find(|one| bridge_name(one.id.as_deref(), one.options.as_ref()).as_deref() == Some(bridge));
@@ -41,12 +41,12 @@ impl AddressRelays {
             .and_then(|one| one.name)
             .filter(|_| is_here)
             .ok_or("this machine does not have the bridge")?;
-        let (launcher, folder) = (
-            RelayLauncher::new(client.clone(), HashMap::new()),
-            tempfile::Builder::new().permissions(std::fs::Permissions::from_mode(0o700)).tempdir()?,
-        );
+        let launcher = RelayLauncher::new(client.clone(), HashMap::new());
+        let folder =
+            tempfile::Builder::new().permissions(std::fs::Permissions::from_mode(0o700)).tempdir()?;
         launcher.ensure_image().await?;
-        let (path, mut labels) = (folder.path().join("proxy"), self.0.clone());
+        let path = folder.path().join("proxy");
+        let mut labels = self.0.clone();
         let listener = tokio::net::UnixListener::bind(&path)?;
         // The folder keeps other users out.
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;

@@ -88,7 +88,8 @@ impl RelayLauncher {
 
     /// Starts a relay that takes all free space of a volume, until it ends.
     pub(crate) async fn fill(&self, volume: &str) -> Result<Relay, RelayError> {
-        let (binds, cap_add) = (list(&format!("{volume}:/volume")), list("DAC_OVERRIDE"));
+        let binds = list(&format!("{volume}:/volume"));
+        let cap_add = list("DAC_OVERRIDE");
         let host = HostConfig { network_mode: text("none"), binds, cap_add, ..HostConfig::default() };
         self.launch(volume, host, drop).await
     }

@@ -94,7 +94,8 @@ extern "C" fn run() -> ! {
     const NETLINK_SOCK_DIAG: usize = 4;
     lend_sockets();
     fill_volume();
-    let (route, sock_diag) = (netlink_socket(NETLINK_ROUTE), netlink_socket(NETLINK_SOCK_DIAG));
+    let route = netlink_socket(NETLINK_ROUTE);
+    let sock_diag = netlink_socket(NETLINK_SOCK_DIAG);
     let (tun, device) = create_tun(route);
     send(ANSWER, &device.value.to_le_bytes());
     send(ANSWER, &device.name);
@@ -119,7 +120,8 @@ fn lend_sockets() {
     const AF_UNIX: usize = 1;
     const AF_INET: usize = 2;
     const SOCK_STREAM: usize = 1;
-    let (address, mut byte) = (b"\x01\0/proxy\0", [0]);
+    let address = b"\x01\0/proxy\0";
+    let mut byte = [0];
     // SAFETY: The arrays have the layouts of `sockaddr_un`, `iovec`, `cmsghdr` and `msghdr` with 64 bits and the low byte first.
     unsafe {
         let proxy = require("open a socket", system_call(number::SOCKET, [AF_UNIX, SOCK_STREAM, 0, 0]));
@@ -129,7 +131,8 @@ fn lend_sockets() {
         while read(proxy, &mut byte) == Ok(1) {
             let socket = require("open a socket", system_call(number::SOCKET, [AF_INET, SOCK_STREAM, 0, 0]));
             // 20 bytes of `SOL_SOCKET` and `SCM_RIGHTS`.
-            let (data, control) = ([byte.as_ptr() as usize, 1], [20, 1 | 1 << 32, socket]);
+            let data = [byte.as_ptr() as usize, 1];
+            let control = [20, 1 | 1 << 32, socket];
             let message = [0, 0, data.as_ptr() as usize, 1, control.as_ptr() as usize, 24, 0];
             require("send a socket", system_call(number::SENDMSG, [proxy, message.as_ptr() as usize, 0, 0]));
             require("close a socket", system_call(number::CLOSE, [socket, 0, 0, 0]));
@@ -165,7 +168,8 @@ fn fill_volume() {
 impl Relay {
     /// Handles the frames that have arrived, and waits for the rest of the last one.
     fn handle_input(&mut self, input: &mut Buffer) {
-        let (mut start, mut end) = (0, read_input(&mut input[..BATCH_BYTES]));
+        let mut start = 0;
+        let mut end = read_input(&mut input[..BATCH_BYTES]);
         while start < end {
             let body = start + HEADER_BYTES;
             while end < body {

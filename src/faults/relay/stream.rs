@@ -97,7 +97,8 @@ impl Relay {
         let greeting = relay.answer().await?;
         // The relay of a volume has no device.
         let Some((index, name)) = greeting.split_first_chunk() else { return Ok(relay) };
-        (relay.device, relay.device_name) = (u32::from_le_bytes(*index), name.to_vec());
+        relay.device = u32::from_le_bytes(*index);
+        relay.device_name = name.to_vec();
         relay.sink.send(ROUTE, &netlink::forbid_own_address(relay.device));
         // A kernel without IPv6 refuses that, and has no need for it.
         relay.answer().await?;
@@ -222,10 +223,13 @@ async fn read_frames(
     answers: mpsc::UnboundedSender<Answer>,
     mut on_packets: impl FnMut(Vec<Vec<u8>>),
 ) {
-    let (mut received, mut answer) = (Vec::new(), Vec::new());
+    let mut received = Vec::new();
+    let mut answer = Vec::new();
     while let Some(Ok(chunk)) = output.next().await {
         received.extend_from_slice(chunk.as_ref());
-        let (mut rest, mut packets, mut complete) = (received.as_slice(), Vec::new(), Vec::new());
+        let mut rest = received.as_slice();
+        let mut packets = Vec::new();
+        let mut complete = Vec::new();
         while let Some((kind, body)) = take_frame(&mut rest) {
             match (kind, body) {
                 (PACKET, _) => packets.push(body.to_vec()),

@@ -71,7 +71,8 @@ impl Relays {
         };
         let launcher = &self.launcher;
         let starts = containers.iter().filter(is_missing).filter_map(|container| {
-            let (sender, traffic) = (container.addresses().next()?, Arc::clone(&self.traffic));
+            let sender = container.addresses().next()?;
+            let traffic = Arc::clone(&self.traffic);
             let start = launcher.start(container, move |packets| traffic.receive(sender, packets));
             Some(async move { (container.namespace(), start.await) })
         });
@@ -152,7 +153,8 @@ impl Relays {
 
     /// Loses what a dead container or an aborted connection has sent into a cut or a hang.
     async fn drop_abandoned_segments(&mut self) -> Result<(), RelayError> {
-        let (mut open, mut result) = (BTreeSet::new(), Ok(()));
+        let mut open = BTreeSet::new();
+        let mut result = Ok(());
         for namespace in self.running.keys().cloned().collect::<Vec<_>>() {
             let Some(relay) = self.running.get_mut(&namespace) else { continue };
             match relay.connections().await {

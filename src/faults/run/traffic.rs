@@ -45,7 +45,8 @@ impl Traffic {
     ) {
         self.step(|state, now| {
             state.switch.configure(now, rules, sinks.keys().chain(&outside).copied().collect());
-            (state.sinks, state.outside) = (sinks, outside);
+            state.sinks = sinks;
+            state.outside = outside;
         });
     }
 
@@ -85,11 +86,13 @@ impl Traffic {
     /// Changes the state, and delivers what has arrived. Returns the time of the next arrival.
     fn step(&self, change: impl FnOnce(&mut TrafficState, Mono)) -> Option<Mono> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let (now, before) = (self.clock.now().mono, state.switch.next_arrival());
+        let now = self.clock.now().mono;
+        let before = state.switch.next_arrival();
         change(&mut state, now);
         for packet in state.switch.take_arrived(now) {
             // The sender's own kernel passes a packet on to an outside host.
-            let (source, destination) = (packet.source.ip(), packet.destination.ip());
+            let source = packet.source.ip();
+            let destination = packet.destination.ip();
             let is_outside = state.outside.contains(&destination) || state.outside.contains(&ANY_HOST);
             let of_sender = || state.sinks.get(&source).filter(|_| is_outside);
             if let Some(sink) = state.sinks.get(&destination).or_else(of_sender) {

@@ -205,7 +205,8 @@ impl Stack {
     fn check_reached(&self, run: &Run, reporter: &dyn Reporter) -> Result<(), ProjectError> {
         for port in self.ports.iter().filter(|port| !run.used_ports.contains(&port.address.port())) {
             let Some(taken) = port.taken() else { continue };
-            let (service, variable) = (&port.service, address_variable(&port.service, port.container_port));
+            let service = &port.service;
+            let variable = address_variable(&port.service, port.container_port);
             let problem = format!(
                 "the command has not reached the copy of {service}, whose port {taken} is not free; stop what listens there, or let the command use ${variable}"
             );

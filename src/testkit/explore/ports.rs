@@ -88,7 +88,8 @@ impl ObservedPort {
                 let choices =
                     [declared.unwrap_or(0), 0].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
                 let listener = TcpListener::bind(&choices[..]).await?;
-                let (service, address) = (service.name().to_owned(), listener.local_addr()?);
+                let service = service.name().to_owned();
+                let address = listener.local_addr()?;
                 all.push(Self { service, container_port, declared, address, listener, upstream });
             }
         }
@@ -238,8 +239,10 @@ mod tests {
     /// A port, and the listener of its service.
     async fn port() -> (ObservedPort, TcpListener) {
         let listen = || async { TcpListener::bind("127.0.0.1:0").await.unwrap() };
-        let (listener, service) = (listen().await, listen().await);
-        let (address, upstream) = (listener.local_addr().unwrap(), service.local_addr().unwrap());
+        let listener = listen().await;
+        let service = listen().await;
+        let address = listener.local_addr().unwrap();
+        let upstream = service.local_addr().unwrap();
         let port = ObservedPort {
             service: "web".into(),
             container_port: 80,

@@ -34,7 +34,8 @@ impl Process {
 
     /// Ends the command, and returns the end of its output.
     pub(super) fn finish(self) -> io::Result<String> {
-        let (mut output, mut bytes) = (self.output.try_clone()?, Vec::new());
+        let mut output = self.output.try_clone()?;
+        let mut bytes = Vec::new();
         drop(self);
         output.seek(SeekFrom::Start(output.metadata()?.len().saturating_sub(OUTPUT_BYTES)))?;
         output.take(OUTPUT_BYTES).read_to_end(&mut bytes)?;

@@ -49,7 +49,8 @@ pub(super) fn check_version(version: u32) -> Result<(), ClientError> {
 pub(super) async fn serve(cluster: TestCluster, printer: Printer) -> Result<(), ClientError> {
     let (projects, outages, checkpoints, marks) = Default::default();
     let driver = Driver { cluster, projects, outages, checkpoints, marks };
-    let (mut lines, mut running) = (BufReader::new(tokio::io::stdin()).lines(), FuturesUnordered::new());
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    let mut running = FuturesUnordered::new();
     loop {
         tokio::select! {
             line = lines.next_line() => match line {
@@ -196,7 +197,8 @@ impl Driver {
     }
 
     fn keep(&self, outage: Outage) -> Value {
-        let (id, description) = (outage.fault().id, outage.fault().description.clone());
+        let id = outage.fault().id;
+        let description = outage.fault().description.clone();
         self.outages.borrow_mut().insert(id, outage);
         json!({ "id": id, "description": description })
     }

@@ -264,11 +264,13 @@ async fn begin(
 ) -> Result<(Value, Option<Project>), ClientError> {
     wait_for_agents(node).await?;
     let mut line = ready::line(node);
-    let (cluster, timeout) = (test_cluster(node, printer), arguments.timeout);
+    let cluster = test_cluster(node, printer);
+    let timeout = arguments.timeout;
     if let Some((first, others)) = arguments.files.split_first().filter(|_| arguments.isolate) {
         let options = others.iter().fold(ProjectOptions::new(first), ProjectOptions::file).timeout(timeout);
         let project = Box::pin(mesita_testkit::up(&cluster, options)).await?;
-        (line["project"], line["services"]) = (project.name().into(), addresses(&project));
+        line["project"] = project.name().into();
+        line["services"] = addresses(&project);
         return Ok((line, Some(project)));
     }
     if !plan.apps.is_empty() {

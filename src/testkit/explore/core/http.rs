@@ -6,7 +6,9 @@ pub(crate) const SWITCHING_PROTOCOLS: u16 = 101;
 /// The method and the target, if these bytes begin a request.
 pub(crate) fn request_line(bytes: &[u8]) -> Option<(&str, &str)> {
     let mut words = bytes.splitn(3, |byte| *byte == b' ');
-    let (method, target, version) = (words.next()?, words.next()?, words.next()?);
+    let method = words.next()?;
+    let target = words.next()?;
+    let version = words.next()?;
     let is_request = method.iter().all(u8::is_ascii_uppercase)
         && target.starts_with(b"/")
         && version.starts_with(b"HTTP/1.");

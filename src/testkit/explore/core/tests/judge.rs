@@ -142,7 +142,8 @@ fn the_control_run_stops_where_the_command_has_failed() {
 #[test]
 fn a_lasting_failure_hides_no_broken_invariant_that_has_seen_the_data() {
     let kinds = |request| {
-        let (invariant, rerun) = (Some(run(1, &[request])), Some(run(1, &["POST /notes 500"])));
+        let invariant = Some(run(1, &[request]));
+        let rerun = Some(run(1, &["POST /notes 500"]));
         let seen = Observation { invariant, rerun, ..Observation::default() };
         Vec::from_iter(judge(&shop(), &trial("reset web db"), &seen).iter().map(|one| one.kind.name()))
     };
@@ -161,7 +162,8 @@ fn the_crash_of_a_worker_excuses_no_page() {
 
 #[test]
 fn any_route_may_need_a_service_whose_clients_take_no_link() {
-    let (mut baseline, seen) = (shop(), observed(faulty(&["GET /about 502"])));
+    let mut baseline = shop();
+    let seen = observed(faulty(&["GET /about 502"]));
     assert_eq!(texts(&baseline, "crash worker", &seen), NOTHING);
     baseline.replicas = [("db".into(), true), ("worker".into(), false)].into();
     assert_eq!(texts(&baseline, "crash db", &seen), NOTHING);
@@ -183,7 +185,8 @@ fn a_request_that_waits_for_the_start_of_a_crashed_service_is_no_finding() {
 #[test]
 fn a_failure_after_the_heal_that_passes_is_a_note() {
     let note = |first, later| {
-        let (late_failure, rerun) = (run(1, &[first]).exchanges.pop(), Some(run(0, &[later])));
+        let late_failure = run(1, &[first]).exchanges.pop();
+        let rerun = Some(run(0, &[later]));
         transient_failure(&shop(), &Observation { late_failure, rerun, ..Observation::default() })
     };
     let expected = "after the heal, GET web/notes answered 500 (only at first)";

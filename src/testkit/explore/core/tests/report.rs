@@ -94,7 +94,9 @@ fn lines(timeline: Timeline) -> Vec<String> {
 #[test]
 fn a_timeline_marks_an_answer_that_came_only_with_the_heal() {
     let mut run = run(1, &["GET /early 200", "GET /about 200", "GET /notes 200", "POST /notes hangs"]);
-    (run.fault_time, run.took, run.code) = (Some(at(2)..at(13)), Duration::from_secs(20), None);
+    run.fault_time = Some(at(2)..at(13));
+    run.took = Duration::from_secs(20);
+    run.code = None;
     run.exchanges[2].took = Some(Duration::from_secs(12));
     assert_eq!(
         lines(timeline_of(run)),
