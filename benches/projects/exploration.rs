@@ -21,15 +21,15 @@ const BUGS: [&str; 8] = [
     "while many GET proxy/search hung",
 ];
 
-/// The course of an exploration.
-struct Course {
+/// What an exploration has printed, and how long it took.
+struct TimedExploration {
     /// Its lines of progress, each with the time since the start.
     lines: Vec<(Duration, String)>,
     took: Duration,
     exit_code: Option<i32>,
 }
 
-impl Course {
+impl TimedExploration {
     /// The times at which trials ended, each with the number of all trials that were known then.
     fn trials(&self) -> Vec<(Duration, u32)> {
         let total = |line: &str| line.strip_prefix('[')?.split(['/', ',']).nth(1)?.parse().ok();
@@ -45,7 +45,7 @@ impl Course {
 }
 
 /// Interrupts the exploration after `max_trials`.
-fn explore(program: &str, flags: &[&str], fixes: &str, max_trials: usize) -> Course {
+fn explore(program: &str, flags: &[&str], fixes: &str, max_trials: usize) -> TimedExploration {
     let report = tempfile::tempdir().unwrap();
     let mut command = Command::new(program);
     command
@@ -55,26 +55,26 @@ fn explore(program: &str, flags: &[&str], fixes: &str, max_trials: usize) -> Cou
     command.args(["--", "./check.sh"]).current_dir(FOLDER).env("FIX", fixes);
     let start = now();
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut course = Course { lines: Vec::new(), took: Duration::ZERO, exit_code: None };
+    let mut timed = TimedExploration { lines: Vec::new(), took: Duration::ZERO, exit_code: None };
     for line in BufReader::new(child.stderr.take().unwrap()).lines() {
         let line = line.unwrap();
         let is_last = line.starts_with(&format!("[{max_trials}/"));
-        course.lines.push((start.elapsed(), line));
+        timed.lines.push((start.elapsed(), line));
         if is_last {
             assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
         }
     }
-    course.exit_code = child.wait().unwrap().code();
-    course.took = start.elapsed();
-    course
+    timed.exit_code = child.wait().unwrap().code();
+    timed.took = start.elapsed();
+    timed
 }
 
 /// The time that the whole exploration of an earlier program would take. Trials that it has not planned yet are left out.
 fn extrapolate(previous: &str) -> Duration {
-    let course = explore(previous, &[], "", SAMPLED_TRIALS);
-    let (end, total) = *course.trials().last().unwrap();
-    let (start, _) = course.lines.iter().take_while(|(_, line)| !line.starts_with('[')).last().unwrap();
-    *start + (end - *start) * total / u32::try_from(course.trials().len()).unwrap()
+    let timed = explore(previous, &[], "", SAMPLED_TRIALS);
+    let (end, total) = *timed.trials().last().unwrap();
+    let (start, _) = timed.lines.iter().take_while(|(_, line)| !line.starts_with('[')).last().unwrap();
+    *start + (end - *start) * total / u32::try_from(timed.trials().len()).unwrap()
 }
 
 pub(crate) fn measure() {
@@ -85,16 +85,16 @@ pub(crate) fn measure() {
     let seconds = |time: Duration| format!("{} s", time.as_secs());
     let floor = std::env::var("MESITA_PREVIOUS").ok().map(|previous| extrapolate(&previous));
     for jobs in ["1", "2"] {
-        let course = explore(program(), &["--jobs", jobs], "", usize::MAX);
-        let work = format!("whole exploration with --jobs {jobs}, {} trials", course.trials().len());
+        let timed = explore(program(), &["--jobs", jobs], "", usize::MAX);
+        let work = format!("whole exploration with --jobs {jobs}, {} trials", timed.trials().len());
         match floor {
             Some(floor) => {
-                let ratio = format!("{:.2}×", course.took.div_duration_f64(floor));
-                row(&work, &seconds(floor), &seconds(course.took), &ratio, "≤ 0.2×");
+                let ratio = format!("{:.2}×", timed.took.div_duration_f64(floor));
+                row(&work, &seconds(floor), &seconds(timed.took), &ratio, "≤ 0.2×");
             }
-            None => row(&work, "", &seconds(course.took), "", ""),
+            None => row(&work, "", &seconds(timed.took), "", ""),
         }
-        let found = Vec::from_iter(BUGS.iter().filter_map(|bug| course.found(bug)));
+        let found = Vec::from_iter(BUGS.iter().filter_map(|bug| timed.found(bug)));
         let last = found.iter().max().copied().unwrap_or_default();
         row(
             &format!("until {} of {} bugs are found", found.len(), BUGS.len()),

@@ -36,20 +36,20 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 pub(super) struct PortRange {
     first: u16,
     last: u16,
-    /// Listens on the port after the last one. That is the claim: all users see it, and it ends with a killed process.
-    _claim: TcpListener,
+    /// Listens on the port after the last one. That locks the range: all users see it, and it ends with a killed process.
+    _lock: TcpListener,
 }
 
 impl PortRange {
-    /// Claims a range in which no program listens. `None` if there is none.
-    pub(super) fn claim() -> Option<Self> {
+    /// Reserves a range in which no program listens. `None` if there is none.
+    pub(super) fn reserve() -> Option<Self> {
         let listen = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
         let offset = rand::random_range(0..RANGE_COUNT);
         (0..RANGE_COUNT).find_map(|index| {
             // Round numbers are popular with other programs.
             let first = FIRST_PORT + (index + offset) % RANGE_COUNT * RANGE_SIZE + 1;
             let last = first + RANGE_SIZE - 3;
-            let range = Self { first, last, _claim: listen(last + 1)? };
+            let range = Self { first, last, _lock: listen(last + 1)? };
             (first..=last).all(|port| listen(port).is_some()).then_some(range)
         })
     }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn projects_get_ranges_of_their_own() {
-        let ranges: Vec<PortRange> = (0..20).map(|_| PortRange::claim().expect("a free range")).collect();
+        let ranges: Vec<PortRange> = (0..20).map(|_| PortRange::reserve().expect("a free range")).collect();
         assert_eq!(std::collections::BTreeSet::from_iter(ranges.iter().map(|range| range.first)).len(), 20);
     }
 }

@@ -74,7 +74,7 @@ impl ImageBuilds {
             return Ok(());
         }
         // The lock also keeps another process from removing an image between this check and its use.
-        let _turn = record::lock_builds().await?;
+        let _lock = record::lock_builds().await?;
         let mut has_all = true;
         for name in self.names.values() {
             has_all &= find_image(client, name).await.map_err(ProjectError::of_request)?.is_some();

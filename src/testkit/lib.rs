@@ -5,9 +5,9 @@
 //!
 //! 1. `options::ProjectOptions::load` reads the files, with the variables and overrides of the test.
 //! 2. `isolation::isolate` renames the project, and takes from it what parallel tests would share.
-//! 3. `record::Record::create` notes on disk that this process owns the project, and `record::remove_abandoned` removes the
+//! 3. `record::ProjectRecord::create` notes on disk that this process owns the project, and `record::remove_abandoned` removes the
 //!    projects of processes that were killed. `ci_container` does the same for a process in a container.
-//! 4. `images::Builds::provide` builds the images, unless an earlier test has built them from the same files.
+//! 4. `images::ImageBuilds::provide` builds the images, unless an earlier test has built them from the same files.
 //! 5. `remote::RemoteProject::release` has the cluster run the services, and waits for its verdict. `readiness` sets the
 //!    pace of the health checks, and `jobs::await_jobs` waits for the services that seed data.
 //! 6. `ownership::OwnedProject` removes everything when the project is dropped.

@@ -132,7 +132,7 @@ fn root() -> Result<PathBuf, ProjectError> {
     Ok(root)
 }
 
-/// Waits until no other thread or process of this user builds images for tests. Closing the file ends the turn.
+/// Waits until no other thread or process of this user builds images for tests. Closing the file releases the lock.
 pub(super) async fn lock_builds() -> Result<File, ProjectError> {
     let path = root()?.join("builds.lock");
     let unusable = ProjectError::of_file(&path);
@@ -161,7 +161,7 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
         ProjectRecord::all().iter().filter(|record| owner::look(&record.directory, &here) == Owner::Gone)
     {
         // Of the tests that start at the same time, one is enough.
-        let Some(_turn) =
+        let Some(_lock) =
             File::open(record.directory.join(RECORD_FILE)).ok().filter(|file| file.try_lock().is_ok())
         else {
             continue;

@@ -49,7 +49,7 @@ impl Service {
         let client = remote.client()?;
         let running = async {
             tokio::select! {
-                output = attend(remote, &task, apply, &command.input) => output,
+                output = run_attached(remote, &task, apply, &command.input) => output,
                 never = task.hold(&client) => match never {},
             }
         };
@@ -108,7 +108,7 @@ impl Service {
 }
 
 /// Has the cluster create the container, attaches to it, and only then lets it start, so that no output is lost.
-async fn attend(
+async fn run_attached(
     remote: &RemoteProject,
     task: &OneOffTask,
     apply: Apply,

@@ -59,7 +59,8 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
     let problems = Box::pin(record::remove_abandoned(&remote.engine)).await;
     warnings.iter().chain(&problems).for_each(|warning| reporter.warning(warning));
     // Podman cannot choose from a range. Without one, containers get ports of their agents.
-    let ports = if is_podman().await.map_err(ProjectError::of_request)? { None } else { PortRange::claim() };
+    let ports =
+        if is_podman().await.map_err(ProjectError::of_request)? { None } else { PortRange::reserve() };
     let own_container = OwnContainer::find(&remote.engine.client).await.map_err(ProjectError::of_request)?;
     let gateway = own_container.as_ref().and_then(|container| container.gateway);
     if gateway.is_some() && ports.is_none() {

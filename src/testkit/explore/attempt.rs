@@ -118,7 +118,7 @@ impl<'a> TrialRunner<'a> {
         seen: &mut Observation,
     ) -> Result<bool, ProjectError> {
         let earlier = Box::pin(self.prepare(trial.needs_checkpoint(&self.stack.baseline))).await?;
-        let is_worn = self.has_had_fault;
+        let follows_other_fault = self.has_had_fault;
         let mut tasks = self.stack.running_tasks().await?;
         tasks.retain(|_, service| self.stack.baseline.services.contains(service));
         if let Attempt::WithFault = attempt {
@@ -136,7 +136,7 @@ impl<'a> TrialRunner<'a> {
             self.state = Box::pin(self.check_recovery(trial, seen)).await?;
         }
         seen.crashed = self.stack.lost_tasks(&tasks).await?;
-        Ok(is_worn)
+        Ok(follows_other_fault)
     }
 
     /// Fills in `seen.run`. Returns false if mesita's own requests have changed the data.

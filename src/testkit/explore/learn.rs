@@ -98,7 +98,7 @@ impl Stack {
     }
 
     /// Takes the baseline of another copy, whose ports are not served meanwhile. Returns a run, if the trials can go on from its data.
-    pub(super) async fn adopt(
+    pub(super) async fn copy_baseline(
         &mut self,
         baseline: &Baseline,
         options: &ExploreOptions,

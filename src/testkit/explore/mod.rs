@@ -141,7 +141,7 @@ async fn start_copies<'a>(
         let checkpoint = Box::pin(stack.set_up(options, reporter)).await?;
         let last_run = match runners.first() {
             None => Box::pin(stack.learn(&checkpoint, options, reporter)).await?,
-            Some(first) => Box::pin(stack.adopt(&first.stack.baseline, options)).await?,
+            Some(first) => Box::pin(stack.copy_baseline(&first.stack.baseline, options)).await?,
         };
         runners.push(TrialRunner::new(stack, checkpoint, last_run, options));
     }

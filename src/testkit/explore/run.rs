@@ -18,7 +18,7 @@ use super::core::healing::{
     CommandProgress, WorkerProgress, command_progress, hanging_worker, is_awaited, worker_progress,
 };
 use super::core::plan::{long_hold, replays};
-use super::core::run::{Exchange, Overrun, Recording, Run};
+use super::core::run::{Exchange, OverdueReason, Recording, Run};
 use super::core::traffic::{PacketCounts, Traffic, growth};
 use super::core::trial::{Effect, Trial};
 use super::counter::{LinkCounter, READING_INTERVAL};
@@ -184,7 +184,7 @@ impl<'a> Recorder<'a> {
             }
         }
         if !self.wait_until(limit, |run| run.code.is_some() || self.is_stopped.get()).await? {
-            self.run.borrow_mut().overrun.get_or_insert(Overrun::WithoutFault);
+            self.run.borrow_mut().overdue.get_or_insert(OverdueReason::WithoutFault);
         }
         self.is_stopped.set(true);
         let is_open = |one: &Exchange| is_awaited(&self.stack.baseline, one, self.stack.now());
@@ -231,8 +231,8 @@ impl<'a> Recorder<'a> {
             progress.get() != CommandProgress::Busy
         };
         self.wait_until(Duration::MAX, is_over).await?;
-        if let CommandProgress::Overrun(overrun) = progress.get() {
-            self.run.borrow_mut().overrun = Some(overrun);
+        if let CommandProgress::Overdue(overdue) = progress.get() {
+            self.run.borrow_mut().overdue = Some(overdue);
         }
         // A later start follows a trial that has had the replays.
         if let (Some(earlier), None) = (earlier, &trial.at) {

@@ -56,7 +56,7 @@ impl TrialRunner<'_> {
             if earlier.findings().any(|(_, known)| known.id == finding.id) {
                 result.notes.push(format!("{} (as in an earlier trial)", first_line(&finding.text)));
                 result.repeated.push(finding.id);
-            } else if earlier.has_confirmed(trial, &finding) && !self.is_doubtful(trial, &finding) {
+            } else if earlier.has_confirmed(trial, &finding) && !self.may_need_link(trial, &finding) {
                 result.findings.push(finding);
             } else {
                 result.unconfirmed.push(finding);
@@ -70,7 +70,7 @@ impl TrialRunner<'_> {
         }
         observed.and(logged)?;
 
-        self.dismiss_needs(result).await?;
+        self.probe_possible_links(result).await?;
         let is_suspect = !result.unconfirmed.is_empty();
         if is_suspect {
             self.confirm(result, &first.run).await?;
@@ -86,9 +86,9 @@ impl TrialRunner<'_> {
     }
 
     async fn first_attempt(&mut self, trial: &Trial, seen: &mut Observation) -> Result<(), ProjectError> {
-        let is_worn = self.observe(trial, Attempt::WithFault, seen).await?;
+        let follows_other_fault = self.observe(trial, Attempt::WithFault, seen).await?;
         // An earlier trial may have ended the work that uses this link, without an effect on the command.
-        if is_worn && trial.at.is_none() && seen.run.packets == Some(0) {
+        if follows_other_fault && trial.at.is_none() && seen.run.packets == Some(0) {
             self.require_reset();
             *seen = Observation::default();
             self.observe(trial, Attempt::WithFault, seen).await?;
@@ -97,16 +97,16 @@ impl TrialRunner<'_> {
     }
 
     /// Whether a route has failed that may need the broken link after all.
-    fn is_doubtful(&self, trial: &Trial, finding: &Finding) -> bool {
+    fn may_need_link(&self, trial: &Trial, finding: &Finding) -> bool {
         let route = self.stack.baseline.route_named(&finding.subject);
         finding.kind == FindingKind::Collateral && route.is_some_and(|route| trial.may_break(route))
     }
 
     /// Finds out whether such routes do: a delay of the link slows down exactly the requests that wait for it.
-    async fn dismiss_needs(&mut self, result: &mut TrialResult) -> Result<(), ProjectError> {
+    async fn probe_possible_links(&mut self, result: &mut TrialResult) -> Result<(), ProjectError> {
         let trial = &result.trial;
-        let doubtful = result.unconfirmed.iter().filter(|finding| self.is_doubtful(trial, finding));
-        for name in Vec::from_iter(doubtful.map(|finding| finding.subject.clone())) {
+        let undecided = result.unconfirmed.iter().filter(|finding| self.may_need_link(trial, finding));
+        for name in Vec::from_iter(undecided.map(|finding| finding.subject.clone())) {
             let Some(index) = self.stack.baseline.routes.iter().position(|route| route.name == name) else {
                 continue;
             };

@@ -42,11 +42,12 @@ pub(super) struct Layout<'a> {
     pub(super) paths: Vec<LinkPath<'a>>,
 }
 
-/// A place in a column.
+/// What takes up a row of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Slot<'a> {
+enum Vertex<'a> {
     Service(&'a String),
-    Passage(&'a ServicePair, usize),
+    /// A link passes through the column with this index.
+    Dummy(&'a ServicePair, usize),
 }
 
 /// A link among the replicas of one service has no line.
@@ -56,20 +57,20 @@ pub(super) fn lay_out<'a>(services: &'a [String], links: &'a BTreeSet<ServicePai
     let column_of = assign_columns(&names, &links);
     let mut columns = vec![Vec::new(); column_of.values().max().map_or(0, |last| last + 1)];
     for (name, column) in &column_of {
-        columns[*column].push(Slot::Service(name));
+        columns[*column].push(Vertex::Service(name));
     }
     let mut chains = Vec::new();
     for link in &links {
         let mut ends = link.each_ref();
         ends.sort_by_key(|name| column_of[name]);
-        let mut chain = vec![Slot::Service(ends[0])];
+        let mut chain = vec![Vertex::Service(ends[0])];
         for (index, column) in
             columns.iter_mut().enumerate().take(column_of[ends[1]]).skip(column_of[ends[0]] + 1)
         {
-            column.push(Slot::Passage(link, index));
-            chain.push(Slot::Passage(link, index));
+            column.push(Vertex::Dummy(link, index));
+            chain.push(Vertex::Dummy(link, index));
         }
-        chain.push(Slot::Service(ends[1]));
+        chain.push(Vertex::Service(ends[1]));
         chains.push(chain);
     }
     reduce_crossings(&mut columns, &chains);
@@ -85,14 +86,14 @@ pub(super) fn lay_out<'a>(services: &'a [String], links: &'a BTreeSet<ServicePai
         paths.push(LinkPath {
             link,
             points: gaps.collect(),
-            is_reversed: chain[0] != Slot::Service(&link[0]),
+            is_reversed: chain[0] != Vertex::Service(&link[0]),
         });
     }
     Layout {
         width: (columns.len() * (box_width + COLUMN_GAP)).saturating_sub(COLUMN_GAP),
         height: columns.iter().map(|column| height_of(column)).max().unwrap_or(0),
         box_width,
-        boxes: names.into_iter().map(|name| (name, places[&Slot::Service(name)])).collect(),
+        boxes: names.into_iter().map(|name| (name, places[&Vertex::Service(name)])).collect(),
         paths,
     }
 }
@@ -127,8 +128,8 @@ fn assign_columns<'a>(
     column_of
 }
 
-/// Sorts each column by the mean position of each slot's neighbours in the column before it, and then in the one after it.
-fn reduce_crossings<'a>(columns: &mut [Vec<Slot<'a>>], chains: &[Vec<Slot<'a>>]) {
+/// Sorts each column by the mean position of each vertex's neighbours in the column before it, and then in the one after it.
+fn reduce_crossings<'a>(columns: &mut [Vec<Vertex<'a>>], chains: &[Vec<Vertex<'a>>]) {
     let steps = Vec::from_iter(chains.iter().flat_map(|chain| chain.windows(2)));
     for pass in 0..SORTING_PASSES {
         let mut pairs = Vec::from_iter((1..columns.len()).map(|index| [index - 1, index]));
@@ -138,39 +139,42 @@ fn reduce_crossings<'a>(columns: &mut [Vec<Slot<'a>>], chains: &[Vec<Slot<'a>>])
         }
         for [fixed, sorted] in pairs {
             let neighbours = columns[fixed].clone();
-            columns[sorted].sort_by_cached_key(|slot| {
-                let is_linked =
-                    |other: &Slot<'_>| steps.iter().any(|step| step.contains(slot) && step.contains(other));
+            columns[sorted].sort_by_cached_key(|vertex| {
+                let is_linked = |other: &Vertex<'_>| {
+                    steps.iter().any(|step| step.contains(vertex) && step.contains(other))
+                };
                 let positions =
                     Vec::from_iter((0..neighbours.len()).filter(|index| is_linked(&neighbours[*index])));
-                // Hundredths keep the mean an integer. A slot without neighbours goes last.
+                // Hundredths keep the mean an integer. A vertex without neighbours goes last.
                 (100 * positions.iter().sum::<usize>()).checked_div(positions.len()).unwrap_or(usize::MAX)
             });
         }
     }
 }
 
-fn row_height(slot: &Slot<'_>) -> usize {
-    match slot {
-        Slot::Service(_) => BOX_ROW,
-        Slot::Passage(..) => LINK_ROW,
+fn row_height(vertex: &Vertex<'_>) -> usize {
+    match vertex {
+        Vertex::Service(_) => BOX_ROW,
+        Vertex::Dummy(..) => LINK_ROW,
     }
 }
 
-fn height_of(column: &[Slot<'_>]) -> usize {
+fn height_of(column: &[Vertex<'_>]) -> usize {
     column.iter().map(row_height).sum()
 }
 
-/// The middle of the left edge of each slot. The columns are centred.
-fn place<'a>(columns: &[Vec<Slot<'a>>], box_width: usize) -> BTreeMap<Slot<'a>, Point> {
+/// The middle of the left edge of each vertex. The columns are centred.
+fn place<'a>(columns: &[Vec<Vertex<'a>>], box_width: usize) -> BTreeMap<Vertex<'a>, Point> {
     let height = columns.iter().map(|column| height_of(column)).max().unwrap_or(0);
     let mut places = BTreeMap::new();
     for (index, column) in columns.iter().enumerate() {
         let mut top = (height - height_of(column)) / 2;
-        for slot in column {
-            places
-                .insert(*slot, Point { x: index * (box_width + COLUMN_GAP), y: top + row_height(slot) / 2 });
-            top += row_height(slot);
+        for vertex in column {
+            places.insert(
+                *vertex,
+                Point { x: index * (box_width + COLUMN_GAP), y: top + row_height(vertex) / 2 },
+            );
+            top += row_height(vertex);
         }
     }
     places

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesita_base::time::Timestamp;
 
 use super::baseline::Baseline;
-use super::run::{Exchange, Overrun, Run};
+use super::run::{Exchange, OverdueReason, Run};
 use super::trial::{Effect, Trial};
 
 /// The shortest time of a fault, so that it also reaches the work that a request leaves to others.
@@ -24,7 +24,7 @@ pub(crate) enum CommandProgress {
     Busy,
     /// It has ended, or waits for the heal in a way that is understood.
     Done,
-    Overrun(Overrun),
+    Overdue(OverdueReason),
 }
 
 /// What a worker does while one of its links hangs.
@@ -75,9 +75,9 @@ pub(crate) fn command_progress(
     if run.code.is_some() || has_hung || retries || run.last_refusal >= stalled {
         CommandProgress::Done
     } else if now.since(run.last_sent.max(progress)) >= silence_limit(baseline) {
-        CommandProgress::Overrun(Overrun::Silent)
+        CommandProgress::Overdue(OverdueReason::Silent)
     } else if now.since(progress) >= 2 * silence_limit(baseline) {
-        CommandProgress::Overrun(Overrun::Unreadable)
+        CommandProgress::Overdue(OverdueReason::Unreadable)
     } else {
         CommandProgress::Busy
     }

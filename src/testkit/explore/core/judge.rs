@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 
 use super::baseline::Baseline;
 use super::healing::worker_silence_limit;
-use super::run::{Exchange, Overrun, Run, ServicePair};
+use super::run::{Exchange, OverdueReason, Run, ServicePair};
 use super::trial::{Effect, Trial};
 
 /// The subject of a finding about the command as a whole.
@@ -204,10 +204,10 @@ fn exhaustion(baseline: &Baseline, trial: &Trial, load: &str, run: &Run) -> Opti
 
 /// A command that takes far longer than usual, in any protocol.
 fn hanging_command(baseline: &Baseline, trial: &Trial, run: &Run, is_broken: bool) -> Option<Finding> {
-    let what = match run.overrun? {
-        Overrun::Silent => "hung for as long as the fault lasted",
-        Overrun::WithoutFault if !is_broken => "did not end, not even without the fault",
-        Overrun::WithoutFault | Overrun::Unreadable => return None,
+    let what = match run.overdue? {
+        OverdueReason::Silent => "hung for as long as the fault lasted",
+        OverdueReason::WithoutFault if !is_broken => "did not end, not even without the fault",
+        OverdueReason::WithoutFault | OverdueReason::Unreadable => return None,
     };
     let text = format!("the command {what} (usually it takes {}ms)", baseline.command_time.as_millis());
     Some(Finding::new(trial, FindingKind::NoAnswer, COMMAND, text))
@@ -256,7 +256,7 @@ pub(crate) fn validity(baseline: &Baseline, trial: &Trial, run: &Run) -> Validit
     if trial.load.is_some() {
         return Validity::Valid;
     }
-    if run.overrun == Some(Overrun::Unreadable) {
+    if run.overdue == Some(OverdueReason::Unreadable) {
         // A delay makes each round trip longer, so a long command is no surprise.
         return if trial.effect == Effect::Delay { Validity::Unjudged } else { Validity::Overdue };
     }

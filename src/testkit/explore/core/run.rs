@@ -35,7 +35,7 @@ pub(crate) struct Recording {
 
 /// How a command has outlasted its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Overrun {
+pub(crate) enum OverdueReason {
     /// It waited under the fault, and sent nothing.
     Silent,
     /// It went on under the fault, with traffic that mesita cannot read.
@@ -61,7 +61,7 @@ pub(crate) struct Run {
     pub(crate) last_refusal: Timestamp,
     /// `None` while it runs, and if it was ended.
     pub(crate) code: Option<u8>,
-    pub(crate) overrun: Option<Overrun>,
+    pub(crate) overdue: Option<OverdueReason>,
     /// The end of what it wrote.
     pub(crate) output: String,
     pub(crate) began: Timestamp,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::healing::{
     CommandProgress, WorkerProgress, command_progress, hanging_worker, worker_progress,
 };
-use super::super::run::{Overrun, Run};
+use super::super::run::{OverdueReason, Run};
 use super::super::traffic::Traffic;
 use super::{USUAL, at, links, run, shop, trial};
 
@@ -38,12 +38,12 @@ fn a_fault_ends_when_the_command_only_retries_and_its_first_requests_had_their_t
 
 #[test]
 fn a_command_that_waits_in_another_protocol_gets_no_early_heal() {
-    let silent = CommandProgress::Overrun(Overrun::Silent);
+    let silent = CommandProgress::Overdue(OverdueReason::Silent);
     assert_eq!(end_of_fault(None, &[], 0..0), (10, silent));
     assert_eq!(end_of_fault(None, &[], 0..4), (13, silent));
     assert_eq!(end_of_fault(None, &USUAL, 0..0), (13, silent));
     assert_eq!(end_of_fault(None, &["GET /notes 500"], 1..2), (11, silent));
-    assert_eq!(end_of_fault(None, &[], 0..60), (20, CommandProgress::Overrun(Overrun::Unreadable)));
+    assert_eq!(end_of_fault(None, &[], 0..60), (20, CommandProgress::Overdue(OverdueReason::Unreadable)));
 }
 
 #[test]

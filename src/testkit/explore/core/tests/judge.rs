@@ -8,7 +8,7 @@ use super::super::judge::{
     transient_failure, validity,
 };
 use super::super::plan::Plan;
-use super::super::run::{Overrun, Run};
+use super::super::run::{OverdueReason, Run};
 use super::{NOTHING, USUAL, at, faulty, learned, links, observed, run, shop, texts, trial};
 
 #[test]
@@ -205,17 +205,17 @@ fn a_broken_invariant_is_quoted_briefly_and_keeps_its_id() {
 
 #[test]
 fn a_command_that_hangs_is_a_finding_unless_a_request_or_a_lasting_failure_explains_it() {
-    let overrun = |overrun, requests: &[&str]| observed(Run { overrun: Some(overrun), ..faulty(requests) });
+    let overdue = |overdue, requests: &[&str]| observed(Run { overdue: Some(overdue), ..faulty(requests) });
     let ids = |seen: &Observation| {
         Vec::from_iter(judge(&shop(), &trial("hang web db"), seen).into_iter().map(|one| one.id))
     };
-    assert_eq!(ids(&overrun(Overrun::Silent, &[])), ["hang web db: no-answer command"]);
-    assert_eq!(ids(&overrun(Overrun::WithoutFault, &[])), ["hang web db: no-answer command"]);
+    assert_eq!(ids(&overdue(OverdueReason::Silent, &[])), ["hang web db: no-answer command"]);
+    assert_eq!(ids(&overdue(OverdueReason::WithoutFault, &[])), ["hang web db: no-answer command"]);
     assert_eq!(
-        ids(&overrun(Overrun::Silent, &["GET /notes hangs"])),
+        ids(&overdue(OverdueReason::Silent, &["GET /notes hangs"])),
         ["hang web db: no-answer GET web/notes"]
     );
-    let broken = Observation { unhealthy: Some("db".into()), ..overrun(Overrun::WithoutFault, &[]) };
+    let broken = Observation { unhealthy: Some("db".into()), ..overdue(OverdueReason::WithoutFault, &[]) };
     assert_eq!(ids(&broken), ["hang web db: no-recovery"]);
 }
 
@@ -233,7 +233,7 @@ fn a_slow_command_whose_traffic_cannot_be_read_is_not_judged() {
     for run in [slow(Some(0), &[]), slow(Some(1), &["GET /notes 500"]), faulty(&[])] {
         assert_eq!(of("hang web db", run), Validity::Valid);
     }
-    let endless = || Run { overrun: Some(Overrun::Unreadable), ..slow(Some(0), &[]) };
+    let endless = || Run { overdue: Some(OverdueReason::Unreadable), ..slow(Some(0), &[]) };
     assert_eq!(
         [of("hang web db", endless()), of("delay web db", endless())],
         [Validity::Overdue, Validity::Unjudged]
