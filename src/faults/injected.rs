@@ -167,7 +167,7 @@ impl FaultApi for InjectedFaults {
             let _change = shared.begin_change().await?;
             match fault {
                 Fault::LostAgent(number) => Box::pin(shared.lose_agent(number)).await,
-                _ => Box::pin(shared.break_project(fault)).await,
+                Fault::Link(_) | Fault::FullVolume { .. } => Box::pin(shared.break_project(fault)).await,
             }
         })
         .await
@@ -223,6 +223,7 @@ impl SharedFaults {
 
     fn active(&self) -> Vec<ActiveFault> {
         let counted = |FaultEntry { active, .. }: &FaultEntry| {
+            // A cluster that cannot break links has counted no packets.
             let links = self.links.as_ref().map(|links| links.hits(active.id)).unwrap_or_default();
             ActiveFault { packets: links.iter().map(|link| link.packets).sum(), links, ..active.clone() }
         };
@@ -312,6 +313,7 @@ impl SharedFaults {
             let id = agents.numbered().into_iter().nth(number)?.id?;
             let call =
                 master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
+            // There may be no leader yet. The wait goes on, and warns at its end.
             let known = self.master.call(call, None).await.ok()??.get_agents?.agents;
             known.into_iter().find(|one| one.active && one.agent_info.id.iter().any(|own| own.value == id))
         };

@@ -1,13 +1,16 @@
 //! Checks that a link of a project can have faults, which need containers.
 
+use std::collections::BTreeMap;
+
 use mesita_api::ApiError;
 use mesita_api::faults::{Fault, LinkEffect, LinkFault, LinkPeer};
 use mesita_api::interfaces::MarathonApi;
-use mesita_api::marathon::{Embed, Request};
+use mesita_api::marathon::{Container, Embed, Request};
 use mesita_api::projects::{ProjectRequest, ProjectStatus};
 use mesita_api::replicas::{REPLICA, Replica};
 use mesita_base::nearest::similar;
-use serde_json::Value;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 #[cfg(feature = "docker")]
 pub use crate::links::LinkFaults;
@@ -36,10 +39,30 @@ impl LinkFaults {
     }
 }
 
+/// The answer to [`ProjectRequest::List`].
+#[derive(Deserialize)]
+struct ProjectsAnswer {
+    projects: Vec<ProjectStatus>,
+}
+
+/// The answer to [`Request::GetApp`].
+#[derive(Deserialize)]
+struct AppAnswer {
+    app: LinkedApp,
+}
+
+/// The parts of an app that matter for its links.
+#[derive(Deserialize)]
+struct LinkedApp {
+    container: Option<Container>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+}
+
 /// The projects of the cluster.
 pub(super) async fn projects(services: &dyn MarathonApi) -> Result<Vec<ProjectStatus>, ApiError> {
-    let listed = ask(services, Request::Projects(ProjectRequest::List)).await?["projects"].take();
-    serde_json::from_value(listed).map_err(|error| ApiError::Internal(error.to_string()))
+    let ProjectsAnswer { projects } = ask(services, Request::Projects(ProjectRequest::List)).await?;
+    Ok(projects)
 }
 
 /// What the cluster knows about the project of a valid fault.
@@ -84,13 +107,13 @@ async fn linked_services(
 ) -> Result<Vec<LinkedService>, ApiError> {
     let mut all = Vec::new();
     for (name, service) in project.services.iter().filter(|(_, service)| !service.is_one_off) {
-        let app =
+        let AppAnswer { app } =
             ask(services, Request::GetApp { id: service.app_id.clone(), embed: Embed::default() }).await?;
         all.push(LinkedService {
             name: name.clone(),
             scale: service.scale,
-            is_process: app["app"]["container"]["docker"].is_null(),
-            replica: app["app"]["labels"][REPLICA].as_str().and_then(Replica::parse),
+            is_process: app.container.is_none_or(|container| container.docker.is_none()),
+            replica: app.labels.get(REPLICA).and_then(|text| Replica::parse(text)),
         });
     }
     Ok(all)
@@ -150,9 +173,10 @@ fn services_at<'a>(
     Ok(found)
 }
 
-async fn ask(services: &dyn MarathonApi, request: Request) -> Result<Value, ApiError> {
+async fn ask<T: DeserializeOwned>(services: &dyn MarathonApi, request: Request) -> Result<T, ApiError> {
     let answer = services.call(request, None).await;
-    answer.map(|response| response.body).map_err(|error| ApiError::Unavailable(error.to_string()))
+    let response = answer.map_err(|error| ApiError::Unavailable(error.to_string()))?;
+    serde_json::from_value(response.body).map_err(|error| ApiError::Internal(error.to_string()))
 }
 
 /// The error for a name that is not among the known ones.

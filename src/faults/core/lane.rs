@@ -154,7 +154,9 @@ impl Lane {
 
     /// Takes out the next packet if its time has come.
     pub(super) fn pop_arrived(&mut self, now: Mono) -> Option<Packet> {
-        self.next_arrival().filter(|arrival| *arrival <= now)?;
+        if self.next_arrival()? > now {
+            return None;
+        }
         let (_, packet) = self.scheduled.pop_front()?;
         self.scheduled_bytes -= packet.bytes.len();
         Some(packet)

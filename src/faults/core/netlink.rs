@@ -35,6 +35,13 @@ pub(crate) struct Connection {
     pub(super) remote: SocketAddr,
 }
 
+/// What happens to a detour.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RouteChange {
+    Add,
+    Remove,
+}
+
 /// Keeps a device from getting a link-local IPv6 address, which the service would see.
 pub(crate) fn forbid_own_address(device: u32) -> Vec<u8> {
     const IFLA_AF_SPEC: u16 = 26;
@@ -61,19 +68,22 @@ fn set_link(device: u32, flags: u32, attribute: Vec<u8>) -> Vec<u8> {
 ///
 /// For a container, that is a route. For an outside host, policy rules send TCP and UDP of both directions to the table of
 /// the device. ARP must not match these rules, or the container would stop answering its gateway.
-pub(crate) fn detour(device: u32, route: Route, is_added: bool) -> Vec<Vec<u8>> {
+pub(crate) fn detour(device: u32, route: Route, change: RouteChange) -> Vec<Vec<u8>> {
     const FRA_DST: u16 = 1;
-    if route.peer == ANY_HOST {
-        return detour_of_any_host(device, route.source, if is_added { RTM_NEWRULE } else { RTM_DELRULE });
-    }
-    let (of_route, of_rule, flags) = match is_added {
-        true => (RTM_NEWROUTE, RTM_NEWRULE, NLM_F_CREATE | NLM_F_REPLACE),
-        false => (RTM_DELROUTE, RTM_DELRULE, 0),
+    let (of_route, of_rule, flags) = match change {
+        RouteChange::Add => (RTM_NEWROUTE, RTM_NEWRULE, NLM_F_CREATE | NLM_F_REPLACE),
+        RouteChange::Remove => (RTM_DELROUTE, RTM_DELRULE, 0),
     };
+    if route.peer == ANY_HOST {
+        return detour_of_any_host(device, route.source, of_rule);
+    }
     let (family, prefix) = family_of(route.peer);
     let table = if route.is_outside { FIRST_TABLE + device } else { RT_TABLE_MAIN };
     let mut messages = vec![message(of_route, flags, &route_body(device, table, route, prefix))];
-    for protocol in [PROTOCOL_TCP, PROTOCOL_UDP].into_iter().filter(|_| route.is_outside) {
+    if !route.is_outside {
+        return messages;
+    }
+    for protocol in [PROTOCOL_TCP, PROTOCOL_UDP] {
         for (side, header) in [(FRA_DST, [family, prefix, 0]), (FRA_SRC, [family, 0, prefix])] {
             let selector =
                 [attribute(side, &octets(route.peer)), attribute(FRA_IP_PROTO, &[protocol])].concat();

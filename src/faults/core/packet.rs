@@ -32,24 +32,53 @@ pub(super) struct Segment {
     pub(super) has_data: bool,
 }
 
+struct IpHeader {
+    source: IpAddr,
+    destination: IpAddr,
+    protocol: u8,
+    /// In bytes.
+    length: usize,
+    /// The flags and the fragment offset of IPv4.
+    fragment: u16,
+}
+
+impl IpHeader {
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        match bytes.first()? >> 4 {
+            4 => Some(Self {
+                source: field::<4>(bytes, 12)?.into(),
+                destination: field::<4>(bytes, 16)?.into(),
+                protocol: bytes[9],
+                length: usize::from(bytes[0] & 0x0f) * 4,
+                fragment: u16::from_be_bytes(field(bytes, 6)?),
+            }),
+            6 => Some(Self {
+                source: field::<16>(bytes, 8)?.into(),
+                destination: field::<16>(bytes, 24)?.into(),
+                protocol: bytes[6],
+                length: 40,
+                fragment: 0,
+            }),
+            _ => None,
+        }
+    }
+}
+
 impl Packet {
     /// `None` if the bytes do not begin with an IP header.
     pub(super) fn parse(bytes: Vec<u8>) -> Option<Self> {
-        let (addresses, protocol, header_bytes, fragment): ([IpAddr; 2], _, _, _) = match bytes.first()? >> 4
-        {
-            4 => {
-                let addresses = [field::<4>(&bytes, 12)?.into(), field::<4>(&bytes, 16)?.into()];
-                (addresses, bytes[9], usize::from(bytes[0] & 0x0f) * 4, u16::from_be_bytes(field(&bytes, 6)?))
-            }
-            6 => ([field::<16>(&bytes, 8)?.into(), field::<16>(&bytes, 24)?.into()], bytes[6], 40, 0),
-            _ => return None,
-        };
+        let IpHeader { source, destination, protocol, length, fragment } = IpHeader::parse(&bytes)?;
         // The lowest 13 bits are the offset of a fragment, and the next one says that more follow.
         let has_ports = [PROTOCOL_TCP, PROTOCOL_UDP].contains(&protocol) && fragment & 0x1fff == 0;
-        let payload = bytes.get(header_bytes..).filter(|_| has_ports).unwrap_or_default();
-        let [source, destination] =
-            [0, 1].map(|end| (addresses[end], field(payload, 2 * end).map_or(0, u16::from_be_bytes)).into());
-        let tcp = Segment::parse(payload).filter(|_| protocol == PROTOCOL_TCP && fragment & 0x2000 == 0);
+        let payload = match bytes.get(length..) {
+            Some(payload) if has_ports => payload,
+            _ => &[],
+        };
+        let port_at = |offset| field(payload, offset).map_or(0, u16::from_be_bytes);
+        let source = SocketAddr::new(source, port_at(0));
+        let destination = SocketAddr::new(destination, port_at(2));
+        let is_whole_segment = protocol == PROTOCOL_TCP && fragment & 0x2000 == 0;
+        let tcp = if is_whole_segment { Segment::parse(payload) } else { None };
         Some(Self { source, destination, bytes, tcp })
     }
 

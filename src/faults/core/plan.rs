@@ -130,6 +130,7 @@ impl BrokenLink {
     /// The fault with the present addresses of its ends.
     pub(crate) fn rule(&self, owners: &BTreeMap<IpAddr, &Container>) -> Option<Rule> {
         let fault = &self.fault;
+        // `link_checks` has refused malformed ends.
         let [from, to] = self.fault.ends().ok()?;
         let at = |peer| owners.iter().filter(move |(_, owner)| owner.is_at(self, peer));
         let ends = [(from, to.peer), (to, from.peer)].map(|(end @ LinkEnd { peer, port }, other)| {
@@ -217,11 +218,10 @@ pub(crate) fn routes(
     for (peer, is_outside) in peers {
         let sources: Vec<IpAddr> = if peer == ANY_HOST {
             own.addresses().filter(IpAddr::is_ipv4).collect()
+        } else if is_outside {
+            Vec::from_iter(source_beside(peer).or_else(|| own.source_towards(peer)))
         } else {
-            source_beside(peer)
-                .or_else(|| own.source_towards(peer).filter(|_| is_outside))
-                .into_iter()
-                .collect()
+            Vec::from_iter(source_beside(peer))
         };
         routes.extend(sources.into_iter().map(|source| Route { peer, source, is_outside }));
     }

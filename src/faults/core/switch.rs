@@ -36,8 +36,14 @@ pub(crate) struct Switch {
 
 impl Switch {
     pub(crate) fn new(seed: u64) -> Self {
-        let (rules, reachable, lanes, hits, arrived) = Default::default();
-        Self { rules, reachable, lanes, hits, arrived, rng: Rng::new(seed) }
+        Self {
+            rules: Vec::new(),
+            reachable: BTreeSet::new(),
+            lanes: BTreeMap::new(),
+            hits: BTreeMap::new(),
+            arrived: Vec::new(),
+            rng: Rng::new(seed),
+        }
     }
 
     /// Replaces the rules, the oldest first, and the addresses. Packets that wait are treated as the new rules demand.

@@ -16,7 +16,7 @@ use super::RelayError;
 use super::protocol::{
     ANSWER, DONE, FAILURE, HEADER_BYTES, PACKET, ROUTE, SOCK_DIAG, SYNC, header, parse_header,
 };
-use crate::core::netlink::{self, Connection};
+use crate::core::netlink::{self, Connection, RouteChange};
 use crate::core::plan::Route;
 
 /// How long a relay may take to answer. It takes a millisecond unless the engine hangs.
@@ -25,10 +25,40 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_BACKLOG_BYTES: usize = 64 << 20;
 /// Frames that are written at once.
 const BATCH_FRAMES: usize = 64;
-const PREPARE_OUTSIDE: &str = "add policy rules";
 const ENOENT: i32 = 2;
 
 type Answer = Result<Vec<u8>, RelayError>;
+
+/// The purpose of a request to a relay.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    BringUp,
+    AddRoute,
+    RemoveRoute,
+    Sync,
+    ListConnections,
+    AddPolicyRules,
+}
+
+impl Action {
+    /// Completes "a relay cannot".
+    fn words(self) -> &'static str {
+        match self {
+            Self::BringUp => "bring its device up",
+            Self::AddRoute => "add a route",
+            Self::RemoveRoute => "remove a route",
+            Self::Sync => "pass on packets",
+            Self::ListConnections => "list connections with the kernel module tcp_diag",
+            Self::AddPolicyRules => "add policy rules",
+        }
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum AddressFamily {
+    V4,
+    V6,
+}
 
 /// A running relay. Its program exits when this value is dropped.
 pub(crate) struct Relay {
@@ -38,12 +68,12 @@ pub(crate) struct Relay {
     /// The name of that device, filled up with zeros.
     device_name: Vec<u8>,
     routes: BTreeSet<Route>,
-    /// The families that are prepared for outside hosts: `true` is IPv4.
-    outside_families: BTreeSet<bool>,
+    /// The families that are prepared for outside hosts.
+    outside_families: BTreeSet<AddressFamily>,
     sink: PacketSink,
     answers: mpsc::UnboundedReceiver<Answer>,
     /// The purposes of the requests whose answers [`Relay::confirm`] has yet to check.
-    unconfirmed: Vec<&'static str>,
+    unconfirmed: Vec<Action>,
     /// The tasks that write and read the stream.
     _tasks: JoinSet<()>,
 }
@@ -82,16 +112,15 @@ impl Relay {
         let mut tasks = JoinSet::new();
         tasks.spawn(write_frames(streams.input, unwritten, Arc::clone(&sink.backlog_bytes)));
         tasks.spawn(read_frames(streams.output, answering, on_packets));
-        let (device, device_name, routes, outside_families, unconfirmed) = Default::default();
         let mut relay = Self {
             container,
-            device,
-            device_name,
-            routes,
-            outside_families,
+            device: 0,
+            device_name: Vec::new(),
+            routes: BTreeSet::new(),
+            outside_families: BTreeSet::new(),
             sink,
             answers,
-            unconfirmed,
+            unconfirmed: Vec::new(),
             _tasks: tasks,
         };
         let greeting = relay.answer().await?;
@@ -102,7 +131,7 @@ impl Relay {
         relay.sink.send(ROUTE, &netlink::forbid_own_address(relay.device));
         // A kernel without IPv6 refuses that, and has no need for it.
         relay.answer().await?;
-        relay.request("bring its device up", ROUTE, &[netlink::bring_up(relay.device)]);
+        relay.request(Action::BringUp, ROUTE, &[netlink::bring_up(relay.device)]);
         relay.confirm().await?;
         Ok(relay)
     }
@@ -133,15 +162,16 @@ impl Relay {
     /// Requests the routes that are missing. They are in effect for all packets that are delivered after this call.
     pub(crate) fn add_routes(&mut self, wanted: &BTreeSet<Route>) {
         for &route in wanted {
-            if route.is_outside && self.outside_families.insert(route.peer.is_ipv4()) {
+            let family = if route.peer.is_ipv4() { AddressFamily::V4 } else { AddressFamily::V6 };
+            if route.is_outside && self.outside_families.insert(family) {
                 self.request(
-                    PREPARE_OUTSIDE,
+                    Action::AddPolicyRules,
                     ROUTE,
                     &netlink::prepare_outside(self.device, &self.device_name, route),
                 );
             }
             if self.routes.insert(route) {
-                self.request("add a route", ROUTE, &netlink::detour(self.device, route, true));
+                self.request(Action::AddRoute, ROUTE, &netlink::detour(self.device, route, RouteChange::Add));
             }
         }
     }
@@ -150,13 +180,17 @@ impl Relay {
     pub(crate) fn retain_routes(&mut self, wanted: &BTreeSet<Route>) {
         for route in &self.routes - wanted {
             self.routes.remove(&route);
-            self.request("remove a route", ROUTE, &netlink::detour(self.device, route, false));
+            self.request(
+                Action::RemoveRoute,
+                ROUTE,
+                &netlink::detour(self.device, route, RouteChange::Remove),
+            );
         }
     }
 
     /// Requests the packets that the container has sent, including its kernel's answers to all delivered ones.
     pub(crate) fn sync(&mut self) {
-        self.request("pass on packets", SYNC, &[Vec::new()]);
+        self.request(Action::Sync, SYNC, &[Vec::new()]);
     }
 
     /// Waits until all requests are carried out.
@@ -173,25 +207,25 @@ impl Relay {
         let mut found = Vec::new();
         for message in netlink::list_connections() {
             self.sink.send(SOCK_DIAG, &message);
-            let answer = self.netlink_answer("list connections with the kernel module tcp_diag").await?;
+            let answer = self.netlink_answer(Action::ListConnections).await?;
             found.extend(netlink::connections(&answer));
         }
         Ok(found)
     }
 
-    fn request(&mut self, action: &'static str, kind: u8, bodies: &[Vec<u8>]) {
+    fn request(&mut self, action: Action, kind: u8, bodies: &[Vec<u8>]) {
         for body in bodies {
             self.sink.send(kind, body);
             self.unconfirmed.push(action);
         }
     }
 
-    async fn netlink_answer(&mut self, action: &str) -> Answer {
+    async fn netlink_answer(&mut self, action: Action) -> Answer {
         let answer = self.answer().await?;
         match netlink::refusal(&answer) {
             // An earlier relay has moved the rule for local addresses.
-            Some(ENOENT) if action == PREPARE_OUTSIDE => Ok(answer),
-            Some(errno) => Err(RelayError::Kernel { action: action.to_owned(), errno }),
+            Some(ENOENT) if action == Action::AddPolicyRules => Ok(answer),
+            Some(errno) => Err(RelayError::Kernel { action: action.words().to_owned(), errno }),
             None => Ok(answer),
         }
     }
@@ -225,6 +259,7 @@ async fn read_frames(
 ) {
     let mut received = Vec::new();
     let mut answer = Vec::new();
+    // An error of the stream closes `answers`, so the run loop finds the relay ended and replaces it.
     while let Some(Ok(chunk)) = output.next().await {
         received.extend_from_slice(chunk.as_ref());
         let mut rest = received.as_slice();

@@ -57,6 +57,7 @@ pub(super) async fn add_hosts(
             other => other.map_err(EngineError::from)?,
         };
         let entries = found.host_config.and_then(|host| host.extra_hosts).unwrap_or_default();
+        // An entry such as `host-gateway` has no address, and is none of the proxy.
         let read = |entry: &String| {
             let (name, address) = entry.split_once(':')?;
             Some((name.to_owned(), address.parse().ok()?))
@@ -85,8 +86,11 @@ async fn add_coming_addresses(
                 *addresses = assigned;
             }
         }
+        if !container.is_new {
+            continue;
+        }
         let pools = network.ipam.and_then(|ipam| ipam.config).into_iter().flatten().filter_map(pool);
-        for pool in pools.filter(|_| container.is_new) {
+        for pool in pools {
             if !addresses.iter().any(|address| pool.subnet.contains(address)) {
                 addresses.extend(pool.next_address(taken));
             }

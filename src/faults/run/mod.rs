@@ -63,6 +63,7 @@ pub(crate) async fn run(
                         supervisor.remove(id).await;
                     }
                 }
+                // Here and below, a caller that has gone away needs no answer.
                 Err(problem) => drop(reply.send(Err(RelayError::from(problem).into()))),
             },
             Some(Command::Remove(id, reply)) => {
@@ -179,9 +180,12 @@ impl Supervisor {
                 () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             }
             let refreshed = self.refresh().await;
-            self.failed_refreshes =
-                if refreshed.is_ok() { 0 } else { self.failed_refreshes.saturating_add(1) };
-            if let (Err(problem), MAX_ATTEMPTS) = (refreshed, self.failed_refreshes) {
+            let Err(problem) = refreshed else {
+                self.failed_refreshes = 0;
+                continue;
+            };
+            self.failed_refreshes = self.failed_refreshes.saturating_add(1);
+            if self.failed_refreshes == MAX_ATTEMPTS {
                 tracing::warn!(%problem, "faults between services may not apply to all their containers");
             }
         }

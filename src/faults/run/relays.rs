@@ -80,7 +80,9 @@ impl Relays {
         let mut result = Ok(());
         for (namespace, started) in join_all(starts).await {
             match started {
-                Ok(relay) => drop(self.running.insert(namespace, relay)),
+                Ok(relay) => {
+                    self.running.insert(namespace, relay);
+                }
                 Err(problem) => result = Err(problem),
             }
         }

@@ -94,7 +94,7 @@ impl Traffic {
             let source = packet.source.ip();
             let destination = packet.destination.ip();
             let is_outside = state.outside.contains(&destination) || state.outside.contains(&ANY_HOST);
-            let of_sender = || state.sinks.get(&source).filter(|_| is_outside);
+            let of_sender = || if is_outside { state.sinks.get(&source) } else { None };
             if let Some(sink) = state.sinks.get(&destination).or_else(of_sender) {
                 sink.deliver(&packet.bytes);
             }
