@@ -3,12 +3,12 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Seek as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tar::{Builder, EntryType, Header};
 
 use super::context::{Selection, SendError, describe_files};
-use super::patterns::Patterns;
+use super::patterns::{PatternError, Patterns};
 use super::proto::FileDescription;
 
 /// The name of the Dockerfile in the archive. The real one may be outside of the context, or excluded from it.
@@ -16,29 +16,43 @@ pub(super) const DOCKERFILE: &str = ".mesita.Dockerfile";
 /// The names of files with excluded paths, in Podman's order.
 const IGNORE_FILES: [&str; 2] = [".containerignore", ".dockerignore"];
 
+/// Why a build context cannot be packed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PackError {
+    #[error("the build context cannot be packed into a temporary file: {0}")]
+    Unwritable(io::Error),
+    #[error("{}: {error}", .path.display())]
+    Dockerfile { path: PathBuf, error: io::Error },
+    #[error("{} cannot be read: {error}", .path.display())]
+    IgnoreFile { path: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+    #[error(transparent)]
+    Context(#[from] SendError),
+}
+
 /// Packs the files of a context that are not excluded, and the Dockerfile. Returns a temporary file. Blocks.
 ///
 /// # Errors
 /// A file cannot be read, a pattern is not valid, or the disk is full.
-pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, String> {
-    let unwritable =
-        |error: io::Error| format!("the build context cannot be packed into a temporary file: {error}");
-    let selection = Selection::new(context, Vec::new(), &[], &excluded(context, dockerfile)?)
-        .map_err(|error| error.to_string())?;
+pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, PackError> {
+    let unwritable = PackError::Unwritable;
+    let selection = Selection::new(context, Vec::new(), &[], &excluded(context, dockerfile)?)?;
     let mut archive = Builder::new(BufWriter::new(tempfile::tempfile().map_err(unwritable)?));
     let mut files = Vec::new();
     let mut note = |file| {
         files.push(file);
         Ok(())
     };
-    describe_files(context, &selection, &mut note).map_err(|error| error.to_string())?;
+    describe_files(context, &selection, &mut note)?;
     for file in files {
-        let unreadable = |error| SendError::Unreadable { path: file.path.clone(), error }.to_string();
+        let unreadable = |error| SendError::Unreadable { path: file.path.clone(), error }.into();
         append(&mut archive, context, &file).map_err(|error| {
             if error.kind() == io::ErrorKind::StorageFull { unwritable(error) } else { unreadable(error) }
         })?;
     }
-    let instructions = fs::read(dockerfile).map_err(|error| format!("{}: {error}", dockerfile.display()))?;
+    let instructions =
+        fs::read(dockerfile).map_err(|error| PackError::Dockerfile { path: dockerfile.to_owned(), error })?;
     // Podman prefers this file to `.dockerignore`. It keeps `COPY . .` from copying both additions.
     let own_patterns = format!("{DOCKERFILE}\n{}\n", IGNORE_FILES[0]);
     for (name, content) in [(DOCKERFILE, instructions.as_slice()), (IGNORE_FILES[0], own_patterns.as_bytes())]
@@ -54,7 +68,7 @@ pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, String> {
 }
 
 /// The patterns of the first file that excludes paths: one that belongs to the Dockerfile, or one of the context.
-pub(super) fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>, String> {
+pub(super) fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>, PackError> {
     let of_dockerfile = IGNORE_FILES.map(|ending| {
         let mut path = dockerfile.as_os_str().to_owned();
         path.push(ending);
@@ -64,7 +78,7 @@ pub(super) fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>,
         match fs::read(&path) {
             Ok(text) => return Ok(patterns(&String::from_utf8_lossy(&text))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(format!("{} cannot be read: {error}", path.display())),
+            Err(error) => return Err(PackError::IgnoreFile { path, error }),
         }
     }
     Ok(Vec::new())
@@ -144,5 +158,17 @@ mod tests {
         assert_eq!(packed(), ["keys", "keys/public", "run code", "start ./run", own[0], own[1]]);
         fs::write(at("Recipe.dockerignore"), "*\n!run").expect("written");
         assert_eq!(packed(), ["run code", own[0], own[1]]);
+    }
+
+    #[test]
+    fn an_error_names_the_file_or_the_pattern() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let at = |path: &str| folder.path().join(path);
+        let problem = || pack(folder.path(), &at("Recipe")).expect_err("a mistake").to_string();
+        assert!(problem().contains("/Recipe: No such file"));
+        fs::write(at(".dockerignore"), "[").expect("written");
+        assert_eq!(problem(), r#"the pattern "[" is not valid"#);
+        fs::create_dir(at(".containerignore")).expect("created");
+        assert!(problem().contains("/.containerignore cannot be read: "));
     }
 }

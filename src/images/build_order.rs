@@ -55,7 +55,9 @@ impl Source {
                     );
                     return Err(BuildFailure::Refused(problem));
                 }
-                NamedContext::Folder(folder) => drop(folders.insert(folder_name(name), folder.clone())),
+                NamedContext::Folder(folder) => {
+                    folders.insert(folder_name(name), folder.clone());
+                }
                 NamedContext::Address(_) | NamedContext::Service(_) => {}
             }
         }
@@ -79,8 +81,7 @@ impl Source {
                 (folder, name, None)
             }
             Dockerfile::Inline(text) => {
-                let folder =
-                    write_dockerfile(text).map_err(|error| BuildFailure::Engine(error.to_string()))?;
+                let folder = write_dockerfile(text).map_err(BuildFailure::of_engine)?;
                 (folder.path().to_owned(), DOCKERFILE.to_owned(), Some(folder))
             }
         };
@@ -90,11 +91,9 @@ impl Source {
 
     /// Whether the Dockerfile begins with `# syntax=`, so that the engine does not use its own frontend.
     pub(super) fn names_frontend(&self) -> bool {
-        let text = self
-            .folders
-            .get("dockerfile")
-            .and_then(|folder| std::fs::read_to_string(folder.join(&self.dockerfile)).ok());
-        let text = text.unwrap_or_default();
+        let Some(folder) = self.folders.get("dockerfile") else { return false };
+        // The build reports a Dockerfile that cannot be read.
+        let Ok(text) = std::fs::read_to_string(folder.join(&self.dockerfile)) else { return false };
         let mut directives = text.lines().map_while(|line| line.strip_prefix('#')?.split_once('='));
         directives.any(|(name, _)| name.trim().eq_ignore_ascii_case("syntax"))
     }
@@ -131,7 +130,8 @@ fn find_dockerfile(path: &Path) -> Result<(PathBuf, String), BuildFailure> {
     let missing = || BuildFailure::NoDockerfile(path.to_owned());
     let found = found.ok().filter(|found| found.is_file()).ok_or_else(missing)?;
     let name = found.file_name().and_then(|name| name.to_str());
-    let (folder, name) = found.parent().zip(name).ok_or_else(missing)?;
+    let name = name.ok_or_else(missing)?;
+    let folder = found.parent().ok_or_else(missing)?;
     Ok((folder.to_owned(), name.to_owned()))
 }
 

@@ -54,8 +54,7 @@ impl Builder<'_> {
             }
             warn(format!("{problem}; building without it"));
         }
-        let engine =
-            engine_builder(&source).await.map_err(|error| BuildFailure::Engine(error.to_string()))?;
+        let engine = engine_builder(&source).await.map_err(BuildFailure::of_engine)?;
         let gaps = self.gaps(build, engine);
         let needed = gaps.iter().find_map(|gap| Some((gap.feature, gap.alternative?)));
         let is_classic = self.options.builder == BuilderChoice::Classic;
@@ -72,9 +71,11 @@ impl Builder<'_> {
                 )));
             }
             Some((feature, alternative)) => return Err(BuildFailure::NeedsBuildx { feature, alternative }),
-            None => gaps.iter().for_each(|gap| {
-                warn(format!("building without {}, which needs `docker buildx`", gap.feature))
-            }),
+            None => {
+                for gap in &gaps {
+                    warn(format!("building without {}, which needs `docker buildx`", gap.feature));
+                }
+            }
         }
         let build = &self.with_images_as_contexts(build);
         let platform = build.platforms.first().map(String::as_str);
@@ -82,7 +83,7 @@ impl Builder<'_> {
         if engine == EngineBuilder::Podman {
             Box::pin(podman::build(&order, self.logins, &mut show)).await?;
         } else {
-            let service = Some(service).filter(|_| self.targets.len() > 1);
+            let service = if self.targets.len() > 1 { Some(service) } else { None };
             let output =
                 BuildOutput::new(self.options.is_compose.then_some(Numbering { steps: self.steps, service }));
             Box::pin(buildkit::build(&order, self.logins, grants, output, &mut show)).await?;

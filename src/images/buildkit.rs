@@ -25,7 +25,7 @@ use super::grants::Grants;
 use super::output::BuildOutput;
 use super::proto::control::control_client::ControlClient;
 use super::proto::control::{BuildRequest, Caches, Exporter, StatusRequest, WorkersRequest};
-use super::session::{Session, upgrade};
+use super::session::{ConnectError, Session, upgrade};
 
 /// Start of the name of the step that looks for a base image.
 const BASE_IMAGE_STEP: &str = "[internal] load metadata for ";
@@ -54,8 +54,8 @@ pub(super) async fn build(
 ) -> Result<(), BuildFailure> {
     let source = &order.source;
     let session = Session::open(&source.key(), source.folders.clone(), logins, grants).await;
-    let session = session.map_err(BuildFailure::Engine)?;
-    let (mut control, _connection) = connect().await.map_err(BuildFailure::Engine)?;
+    let session = session.map_err(BuildFailure::of_engine)?;
+    let (mut control, _connection) = connect().await.map_err(BuildFailure::of_engine)?;
     let needs_gateway = order.build.extra_hosts.values().flatten().any(|address| address == HOST_GATEWAY);
     let gateway = if needs_gateway { host_gateway(&mut control).await? } else { String::new() };
     let building = solve(control, request(order, &session.id, &gateway)?, output, show);
@@ -86,10 +86,9 @@ impl tower_service::Service<Request<Body>> for Channel {
 }
 
 /// Connects to BuildKit. Dropping the set closes the connection, and the engine then stops its builds.
-async fn connect() -> Result<(ControlClient<Channel>, JoinSet<Result<(), hyper::Error>>), String> {
+async fn connect() -> Result<(ControlClient<Channel>, JoinSet<Result<(), hyper::Error>>), ConnectError> {
     let stream = upgrade("/grpc", &[]).await?;
-    let (calls, connection) =
-        http2::handshake(TokioExecutor::new(), stream).await.map_err(|error| error.to_string())?;
+    let (calls, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
     let mut driver = JoinSet::new();
     driver.spawn(connection);
     let control = ControlClient::with_origin(Channel(calls), Uri::from_static("http://docker"));
@@ -153,7 +152,10 @@ fn request(order: &BuildOrder<'_>, session: &str, gateway: &str) -> Result<Build
         || build.cache_to.iter().any(|cache| cache == INLINE_CACHE);
     let has_host_network =
         network == Some("host") || build.entitlements.iter().any(|name| name == HOST_NETWORK);
-    let inline_cache = inline_cache.then(|| Exporter { kind: "inline".to_owned(), options: BTreeMap::new() });
+    let mut caches = Caches::default();
+    if inline_cache {
+        caches.exporters.push(Exporter { kind: "inline".to_owned(), options: BTreeMap::new() });
+    }
     Ok(BuildRequest {
         id: format!("{:032x}", rand::random::<u128>()),
         exporter: ENGINE_EXPORTER.to_owned(),
@@ -162,8 +164,8 @@ fn request(order: &BuildOrder<'_>, session: &str, gateway: &str) -> Result<Build
         session: session.to_owned(),
         frontend: "dockerfile.v0".to_owned(),
         frontend_options: options.chain(args).chain(labels).chain(named_contexts(build)).collect(),
-        caches: Some(Caches { exporters: inline_cache.into_iter().collect() }),
-        entitlements: has_host_network.then(|| HOST_NETWORK.to_owned()).into_iter().collect(),
+        caches: Some(caches),
+        entitlements: if has_host_network { vec![HOST_NETWORK.to_owned()] } else { Vec::new() },
     })
 }
 

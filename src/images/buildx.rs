@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::io::{self, Seek as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 
 use mesita_client::local::pipes;
 use mesita_compose::reader::model::{Build, BuildSecret};
@@ -23,6 +23,14 @@ use super::targets::Targets;
 
 /// How buildx begins the reason for its failure.
 const ERROR_PREFIX: &str = "ERROR: ";
+
+/// How bake has ended.
+struct BakeExit {
+    status: ExitStatus,
+    /// The reason that it gave for a failure.
+    problem: Option<String>,
+    last_lines: VecDeque<String>,
+}
 
 /// Whether the `docker` command has the plugin.
 pub(super) async fn is_installed() -> bool {
@@ -46,10 +54,17 @@ pub(super) async fn build(
     if let BuilderChoice::Named(builder) = &options.builder {
         command.arg(format!("--builder={builder}"));
     }
-    targets.values().for_each(|target| allow(&mut command, &target.build));
+    for target in targets.values() {
+        allow(&mut command, &target.build);
+    }
     command.arg("--").arg(name);
     let ran = run(command, &file.to_string(), show).await;
-    ran.map_err(|error| BuildFailure::Engine(format!("`docker buildx` cannot run: {error}")))?
+    let exit = ran.map_err(|error| BuildFailure::Engine(format!("`docker buildx` cannot run: {error}")))?;
+    if exit.status.success() {
+        return Ok(());
+    }
+    let problem = exit.problem.unwrap_or_else(|| exit.status.to_string());
+    Err(BuildFailure::Step { step: "`docker buildx`".to_owned(), problem, output: exit.last_lines.into() })
 }
 
 /// Passes the secrets that are pipes in variables of `command`. This process has read them, so buildx would find them empty.
@@ -63,7 +78,10 @@ fn with_pipes_as_variables(
     let mut next = vec![service.to_owned()];
     let mut count = 0;
     while let Some(name) = next.pop() {
-        let Some(target) = targets.get_mut(&name).filter(|_| used.insert(name)) else { continue };
+        let Some(target) = targets.get_mut(&name) else { continue };
+        if !used.insert(name) {
+            continue;
+        }
         next.extend(target.build.context_services().cloned());
         for (id, secret) in &mut target.build.secrets {
             let BuildSecret::File(path) = secret else { continue };
@@ -96,7 +114,9 @@ fn allow(command: &mut Command, build: &Build) {
     // Each path in the file is one that the user has written, and `--allow` cannot name a cache folder that does not exist yet.
     command.env("BUILDX_BAKE_ENTITLEMENTS_FS", "0");
     command.args(build.entitlements.iter().map(|name| format!("--allow={name}")));
-    command.args((build.network.as_deref() == Some("host")).then(|| format!("--allow={HOST_NETWORK}")));
+    if build.network.as_deref() == Some("host") {
+        command.arg(format!("--allow={HOST_NETWORK}"));
+    }
     for secret in build.secrets.values() {
         if let BuildSecret::Variable { name, value } = secret {
             command.env(name, value);
@@ -105,7 +125,7 @@ fn allow(command: &mut Command, build: &Build) {
 }
 
 /// Runs bake with a file, and shows both of its streams.
-async fn run(mut command: Command, file: &str, show: Show<'_>) -> io::Result<Result<(), BuildFailure>> {
+async fn run(mut command: Command, file: &str, show: Show<'_>) -> io::Result<BakeExit> {
     let mut input = tempfile::tempfile()?;
     input.write_all(file.as_bytes())?;
     input.rewind()?;
@@ -127,10 +147,5 @@ async fn run(mut command: Command, file: &str, show: Show<'_>) -> io::Result<Res
         last_lines.push_back(line.clone());
         show(line);
     }
-    let status = child.wait().await?;
-    if status.success() {
-        return Ok(Ok(()));
-    }
-    let problem = problem.unwrap_or_else(|| status.to_string());
-    Ok(Err(BuildFailure::Step { step: "`docker buildx`".to_owned(), problem, output: last_lines.into() }))
+    Ok(BakeExit { status: child.wait().await?, problem, last_lines })
 }

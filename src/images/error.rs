@@ -166,9 +166,13 @@ impl PrepareError {
     /// The error of the command. With `repeats_output`, it ends with [`PrepareError::output`].
     #[must_use]
     pub fn for_client(&self, repeats_output: bool) -> ClientError {
-        let output = self.output().iter().filter(|_| repeats_output);
-        let output: String = output.map(|line| format!("\n  {line}")).collect();
-        let shown = ClientError::new(format!("{self}{output}"));
+        let mut text = self.to_string();
+        if repeats_output {
+            for line in self.output() {
+                text += &format!("\n  {line}");
+            }
+        }
+        let shown = ClientError::new(text);
         match self.remedy() {
             Some(remedy) => shown.hint(remedy),
             None => shown,
@@ -192,6 +196,11 @@ impl From<EngineError> for PrepareError {
 }
 
 impl BuildFailure {
+    /// The failure for an error that keeps the engine from getting the request.
+    pub(super) fn of_engine(error: impl std::error::Error) -> Self {
+        Self::Engine(error.to_string())
+    }
+
     fn remedy(&self) -> Option<String> {
         let text = match self {
             Self::NoContext(_) => "Check `build.context` in the compose file",

@@ -40,7 +40,7 @@ pub(super) fn gaps(build: &Build, engine: EngineBuilder, options: &ImageOptions)
     let remove = Some("remove the key");
     let leave_out = Some("leave out the flag");
     let use_docker = Some("use Docker");
-    let attestation = Some("set it to false").filter(|_| options.is_compose);
+    let attestation = if options.is_compose { Some("set it to false") } else { None };
     let table = [
         (
             matches!(options.builder, BuilderChoice::Named(_)),
@@ -107,8 +107,10 @@ pub(super) fn cache_image(cache: &str) -> Option<&str> {
     if !cache.contains('=') {
         return Some(cache);
     }
-    let is_registry = cache.split(',').any(|option| option == "type=registry");
-    cache.split(',').find_map(|option| option.strip_prefix("ref=")).filter(|_| is_registry)
+    if !cache.split(',').any(|option| option == "type=registry") {
+        return None;
+    }
+    cache.split(',').find_map(|option| option.strip_prefix("ref="))
 }
 
 #[cfg(test)]

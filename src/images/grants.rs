@@ -46,14 +46,18 @@ impl Grants {
                 }),
             };
             match content {
-                Ok(content) => drop(grants.secrets.insert(id.clone(), content.into())),
+                Ok(content) => {
+                    grants.secrets.insert(id.clone(), content.into());
+                }
                 Err(problem) => problems.push(problem),
             }
         }
         let own_agent = std::env::var_os("SSH_AUTH_SOCK").filter(|path| !path.is_empty()).map(PathBuf::from);
         for (id, path) in &build.ssh {
             match path.as_ref().or(own_agent.as_ref()) {
-                Some(path) if path.exists() => drop(grants.agents.insert(id.clone(), path.clone())),
+                Some(path) if path.exists() => {
+                    grants.agents.insert(id.clone(), path.clone());
+                }
                 Some(path) => {
                     problems.push(format!("there is no SSH agent or key for {id:?} at {}", path.display()))
                 }

@@ -22,6 +22,7 @@ pub fn digest_of_files<'a>(builds: impl Iterator<Item = &'a Build>) -> Option<St
     Some(mesita_base::text::hex(digest.finish().as_ref()))
 }
 
+/// Each failure only means that the caller builds the image, and that build reports it.
 fn add_build(digest: &mut Context, build: &Build) -> Option<()> {
     let source = Source::find(build).ok().filter(|source| source.remote.is_none())?;
     let dockerfile = source.folders.get("dockerfile")?.join(&source.dockerfile);
@@ -31,11 +32,15 @@ fn add_build(digest: &mut Context, build: &Build) -> Option<()> {
     let is_ambiguous = context.join(".containerignore").exists();
     let patterns = if is_ambiguous { Vec::new() } else { excluded(context, &dockerfile).ok()? };
     add_folder(digest, context, &patterns)?;
-    build.named_contexts.values().try_for_each(|context| match context {
-        NamedContext::Folder(folder) => add_folder(digest, folder, &[]),
-        NamedContext::Address(address) => address.starts_with("docker-image://").then_some(()),
-        NamedContext::Service(_) => Some(()),
-    })
+    for context in build.named_contexts.values() {
+        match context {
+            NamedContext::Folder(folder) => add_folder(digest, folder, &[])?,
+            NamedContext::Address(address) if !address.starts_with("docker-image://") => return None,
+            // An image counts by its name, and the caller adds the builds of services.
+            NamedContext::Address(_) | NamedContext::Service(_) => {}
+        }
+    }
+    Some(())
 }
 
 fn add_folder(digest: &mut Context, folder: &Path, excluded: &[String]) -> Option<()> {

@@ -30,6 +30,7 @@ mod gaps;
 mod grants;
 mod inputs;
 mod links;
+mod lookup;
 mod on_cluster;
 mod options;
 mod output;
@@ -44,23 +45,18 @@ mod targets;
 mod transfer;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 pub use error::{BuildFailure, PrepareError};
 pub use event::{Events, ImageEvent};
 pub use inputs::digest_of_files;
-use mesita_api::docker::check_image;
-use mesita_compose::apps::{ImageFacts, image_name};
+pub use lookup::known;
+use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::model::{PullPolicy, Service};
-use mesita_docker::engine::{Engine, find_image_for};
 pub use on_cluster::described_by_cluster;
 pub use options::{BuildOverrides, BuildPurpose, BuilderChoice, ImageOptions};
 pub use patterns::{PatternError, Patterns};
 pub use preparation::ImageRequest;
 pub use registry::{PullRules, Transfers};
-
-/// Maximum time to inspect the images that the engine has.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Builds and pulls the images of services, as `build` and `pull_policy` say, and returns what each service inherits
 /// from its image. Stops at the first failure.
@@ -94,7 +90,9 @@ pub fn mark_provided(services: &mut BTreeMap<String, Service>) {
             service.pull_policy = PullPolicy::Missing;
         }
         // An image that was pulled lacks these names.
-        service.build.iter_mut().for_each(|build| build.tags.clear());
+        if let Some(build) = &mut service.build {
+            build.tags.clear();
+        }
     }
 }
 
@@ -107,30 +105,4 @@ pub fn bake_file(
     options: &ImageOptions,
 ) -> Result<serde_json::Value, PrepareError> {
     Ok(bake::file(&targets::targets(request.project, request.services, options)?, options.purpose))
-}
-
-/// Returns what services inherit from those images that the engine has, and neither builds nor pulls any. The result is
-/// empty if no engine answers in time.
-pub async fn known(project: &str, services: &BTreeMap<String, Service>) -> BTreeMap<String, ImageFacts> {
-    let looking = async {
-        let engine = Engine::default();
-        let client = engine.client().await?;
-        let mut found = BTreeMap::new();
-        for (name, service) in services {
-            let image = image_name(project, name, service.image.as_deref());
-            check_image(&image)?;
-            if let Some(image) = find_image_for(client, &image, service.platform.as_deref()).await? {
-                found.insert(name.clone(), facts::facts(image));
-            }
-        }
-        Ok::<_, String>(found)
-    };
-    match tokio::time::timeout(LOOKUP_TIMEOUT, looking).await {
-        Ok(Ok(found)) => found,
-        Ok(Err(problem)) => {
-            tracing::debug!(%problem, "the images cannot be inspected");
-            BTreeMap::new()
-        }
-        Err(_) => BTreeMap::new(),
-    }
 }

@@ -18,8 +18,10 @@ pub(super) fn follow(folder: &Path, paths: &[String]) -> Option<Vec<String>> {
         follower.follow(Path::new(path), 0);
     }
     let found = follower.found;
-    let is_whole = found.contains(Path::new(""));
-    (!is_whole).then(|| found.iter().map(|path| path.to_string_lossy().into_owned()).collect())
+    if found.contains(Path::new("")) {
+        return None;
+    }
+    Some(found.iter().map(|path| path.to_string_lossy().into_owned()).collect())
 }
 
 /// All paths are relative to the folder.
@@ -64,6 +66,7 @@ impl Follower<'_> {
 
     /// Returns the entries of a folder that match a pattern.
     fn matching(&self, parent: &Path, pattern: &str) -> Vec<PathBuf> {
+        // `context` reports an invalid pattern and an unreadable folder when it gets to them.
         let Ok(pattern) = Patterns::new([pattern]) else { return Vec::new() };
         let entries = fs::read_dir(self.folder.join(parent)).into_iter().flatten().flatten();
         let names = entries.map(|entry| entry.file_name());

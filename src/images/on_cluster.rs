@@ -10,21 +10,23 @@ use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{PullPolicy, Service};
 use mesita_docker::engine::Engine;
 
-use super::{Events, ImageEvent, facts, known};
+use super::{Events, ImageEvent, facts, lookup};
 use crate::archives::ClusterArchives;
 
 /// What services inherit from the images that are left to the cluster, by service. With `pulls`, the leading master pulls them
 /// as their services say. An image that this master cannot have is left to this machine, which may have a login for it.
 ///
 /// # Errors
-/// The cluster does not answer; or it must pull an image and cannot, and this machine has no engine.
+/// The cluster does not answer, or this machine's engine fails.
+/// Or the cluster must pull an image and cannot, and this machine has no engine.
 pub async fn described_by_cluster(
     cluster: &ClusterArchives,
     project: &Project,
     pulls: bool,
     events: Events<'_>,
 ) -> Result<BTreeMap<String, ImageFacts>> {
-    let here = known(&project.name, &project.services).await;
+    // If a local image were overlooked, the cluster would run that of the registry in its place.
+    let here = lookup::present(&project.name, &project.services).await.map_err(ClientError::of)?;
     let image_of = |name: &str, service: &Service| image_name(&project.name, name, service.image.as_deref());
     let is_built = |image: &str| {
         project.services.iter().any(|(name, one)| one.build.is_some() && image_of(name, one) == image)

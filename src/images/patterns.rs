@@ -55,11 +55,13 @@ impl Patterns {
         for part in path.trim().split('/') {
             match part {
                 "" | "." => {}
-                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+                ".." if parts.last().is_some_and(|last| *last != "..") => {
+                    parts.pop();
+                }
                 _ => parts.push(part),
             }
         }
-        (!parts.is_empty()).then(|| format!("{mark}{}", parts.join("/")))
+        if parts.is_empty() { None } else { Some(format!("{mark}{}", parts.join("/"))) }
     }
 
     /// Whether a path, or a folder above it, matches and no later exception does. Paths are relative, with `/`.

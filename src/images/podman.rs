@@ -64,19 +64,18 @@ async fn attempt(
         Some((context, folder)) => {
             let dockerfile = folder.join(&source.dockerfile);
             let packed = tokio::task::spawn_blocking(move || archive::pack(&context, &dockerfile)).await;
-            Some(packed.unwrap_or_else(|error| Err(error.to_string())).map_err(BuildFailure::Engine)?)
+            Some(packed.map_err(BuildFailure::of_engine)?.map_err(BuildFailure::of_engine)?)
         }
         None => None,
     };
     let path = format!("/build?{}", query(order, limits));
     let headers = [("content-type", "application/x-tar"), ("x-registry-config", logins)];
-    let mut connection =
-        RawConnection::open().await.map_err(|error| BuildFailure::Engine(error.to_string()))?;
+    let mut connection = RawConnection::open().await.map_err(BuildFailure::of_engine)?;
     let response = match context {
         Some(context) => connection.post_file(&path, &headers, context).await,
         None => connection.post(&path, &headers, Bytes::new()).await,
     };
-    let (head, mut body) = response.map_err(|error| BuildFailure::Engine(error.to_string()))?.into_parts();
+    let (head, mut body) = response.map_err(BuildFailure::of_engine)?.into_parts();
     let mut progress = Progress::default();
     let mut received = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -144,7 +143,7 @@ struct Message {
     /// Output.
     stream: String,
     /// The id of the finished image.
-    aux: Option<serde_json::Value>,
+    aux: Option<serde::de::IgnoredAny>,
     /// Why the build failed.
     error: String,
     /// Why the engine refused the request.
@@ -178,8 +177,10 @@ impl Progress {
             // A program overwrites its line after each carriage return, so only the last text stays visible.
             let line = line.trim_end().rsplit('\r').next().unwrap_or_default().to_owned();
             // With several stages, a step begins with the number of its stage, such as `[1/2] `.
-            let without_stage =
-                line.split_once("] ").filter(|_| line.starts_with('[')).map_or(&*line, |(_, rest)| rest);
+            let without_stage = match line.split_once("] ") {
+                Some((_, rest)) if line.starts_with('[') => rest,
+                _ => line.as_str(),
+            };
             if without_stage.starts_with("STEP ") {
                 self.step.clone_from(&line);
                 self.last_lines.clear();

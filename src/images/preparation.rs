@@ -205,7 +205,8 @@ impl Preparation<'_> {
             },
         };
         let services = job.services();
-        if let (Some(wanted), None) = (job.platform.clone(), self.find(job, &image).await?)
+        if let Some(wanted) = job.platform.clone()
+            && self.find(job, &image).await?.is_none()
             && let Some(other) = find_image(self.client, &image).await?
         {
             let obstacle = failure.map_or_else(

@@ -65,6 +65,7 @@ impl Transfers<'_> {
             match self.pull(&image, platform.as_deref(), is_buildable).await {
                 Err(error) if is_buildable => Ok(Some((name, error))),
                 Err(error) if !rules.ignores_failures => Err(error),
+                // `pull` has reported the failure as an event.
                 Ok(()) | Err(_) => Ok(None),
             }
         });
@@ -132,7 +133,8 @@ impl Transfers<'_> {
         check_image(&image).map_err(|problem| PrepareError::Engine { problem })?;
         (self.events)(ImageEvent::Pushing { image: image.clone() });
         if !self.options.is_dry_run
-            && let Err(problem) = push(self.client, &image, self.logins).await.map_err(String::from)
+            && let Err(problem) =
+                push(self.client, &image, self.logins).await.map_err(|error| error.to_string())
         {
             (self.events)(ImageEvent::TransferFailed {
                 image: image.clone(),
@@ -164,7 +166,10 @@ impl Transfers<'_> {
             }
             _ => {}
         }
-        Ok((rules.skips_buildable && service.build.is_some()).then_some("Image can be built"))
+        if rules.skips_buildable && service.build.is_some() {
+            return Ok(Some("Image can be built"));
+        }
+        Ok(None)
     }
 }
 

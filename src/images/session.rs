@@ -13,7 +13,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper::{Request as HttpRequest, StatusCode};
 use hyper_util::rt::TokioExecutor;
-use mesita_docker::engine::{Credentials, RawConnection, RegistryLogins};
+use mesita_docker::engine::{Credentials, EngineError, RawConnection, RegistryLogins};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
@@ -30,15 +30,32 @@ use super::proto::ssh::ssh_server::SshServer;
 use super::proto::{CredentialsReply, CredentialsRequest, Packet};
 use super::transfer::{self, QUEUED_PACKETS};
 
+const DIFF_COPY_PATH: &str = "/moby.filesync.v1.FileSync/DiffCopy";
+const CREDENTIALS_PATH: &str = "/moby.filesync.v1.Auth/Credentials";
+const HEALTH_CHECK_PATH: &str = "/grpc.health.v1.Health/Check";
+const GET_SECRET_PATH: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
+const CHECK_AGENT_PATH: &str = "/moby.sshforward.v1.SSH/CheckAgent";
+const FORWARD_AGENT_PATH: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
 /// The calls that the engine may make. It makes no other ones.
 const METHODS: [&str; 6] = [
-    "/moby.filesync.v1.FileSync/DiffCopy",
-    "/moby.filesync.v1.Auth/Credentials",
-    "/grpc.health.v1.Health/Check",
-    "/moby.buildkit.secrets.v1.Secrets/GetSecret",
-    "/moby.sshforward.v1.SSH/CheckAgent",
-    "/moby.sshforward.v1.SSH/ForwardAgent",
+    DIFF_COPY_PATH,
+    CREDENTIALS_PATH,
+    HEALTH_CHECK_PATH,
+    GET_SECRET_PATH,
+    CHECK_AGENT_PATH,
+    FORWARD_AGENT_PATH,
 ];
+
+/// Why there is no connection to BuildKit.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("the engine does not offer BuildKit ({0})")]
+    NoBuildKit(StatusCode),
+    #[error(transparent)]
+    Http(#[from] hyper::Error),
+}
 
 /// An open session. The build names it by its id.
 pub(super) struct Session {
@@ -66,7 +83,7 @@ impl Session {
         folders: BTreeMap<String, PathBuf>,
         logins: &RegistryLogins,
         grants: Grants,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConnectError> {
         let id = format!("{:032x}", rand::random::<u128>());
         let mut headers =
             vec![("x-docker-expose-session-uuid", id.as_str()), ("x-docker-expose-session-sharedkey", key)];
@@ -84,18 +101,13 @@ impl Session {
             let answers = Arc::clone(&answers);
             let grants = Arc::clone(&grants);
             async move {
-                let path = request.uri().path();
-                if path == METHODS[0] {
-                    FileSyncServer::from_arc(answers).call(request).await
-                } else if path == METHODS[1] {
-                    AuthServer::from_arc(answers).call(request).await
-                } else if path == METHODS[3] {
-                    SecretsServer::from_arc(grants).call(request).await
-                } else if METHODS[4..].contains(&path) {
-                    SshServer::from_arc(grants).call(request).await
-                } else {
+                match request.uri().path() {
+                    DIFF_COPY_PATH => FileSyncServer::from_arc(answers).call(request).await,
+                    CREDENTIALS_PATH => AuthServer::from_arc(answers).call(request).await,
+                    GET_SECRET_PATH => SecretsServer::from_arc(grants).call(request).await,
+                    CHECK_AGENT_PATH | FORWARD_AGENT_PATH => SshServer::from_arc(grants).call(request).await,
                     // Also refuses the calls that this process does not know.
-                    HealthServer::from_arc(answers).call(request).await
+                    _ => HealthServer::from_arc(answers).call(request).await,
                 }
             }
         });
@@ -107,14 +119,14 @@ impl Session {
 }
 
 /// Opens a connection to the engine, and switches it to HTTP/2 for BuildKit.
-pub(super) async fn upgrade(path: &str, headers: &[(&str, &str)]) -> Result<Upgraded, String> {
+pub(super) async fn upgrade(path: &str, headers: &[(&str, &str)]) -> Result<Upgraded, ConnectError> {
     let headers = [&[("connection", "Upgrade"), ("upgrade", "h2c")], headers].concat();
     let mut connection = RawConnection::open().await?;
     let response = connection.post(path, &headers, Bytes::new()).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(format!("the engine does not offer BuildKit ({})", response.status()));
+        return Err(ConnectError::NoBuildKit(response.status()));
     }
-    hyper::upgrade::on(response).await.map_err(|error| error.to_string())
+    Ok(hyper::upgrade::on(response).await?)
 }
 
 #[tonic::async_trait]

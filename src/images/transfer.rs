@@ -12,6 +12,7 @@ use tokio::sync::mpsc::Sender;
 use tonic::{Status, Streaming};
 
 use super::context::{Selection, SendError, describe_files};
+use super::patterns::PatternError;
 use super::proto::{FileDescription, Packet, PacketKind};
 
 /// Number of packets that wait until the engine takes them.
@@ -30,6 +31,24 @@ pub(super) struct Files {
     pub(super) excluded: Vec<String>,
 }
 
+/// Why a transfer has ended early.
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    #[error(transparent)]
+    Send(#[from] SendError),
+    #[error(transparent)]
+    Pattern(#[from] PatternError),
+    #[error(transparent)]
+    Thread(#[from] tokio::task::JoinError),
+    #[error("{}", .0.message())]
+    Connection(#[from] Status),
+    #[error("there is no file with the number {0}")]
+    UnknownFile(u32),
+    /// The engine has given up, and has sent this reason.
+    #[error("{}", String::from_utf8_lossy(.0))]
+    Aborted(bytes::Bytes),
+}
+
 type Packets = Sender<Result<Packet, Status>>;
 
 /// The paths of the files in the order of their descriptions.
@@ -46,15 +65,18 @@ pub(super) async fn send(files: Files, requests: Streaming<Packet>, packets: Pac
     };
     let sent = tokio::try_join!(describe, answer(&folder, &paths, requests, &packets));
     if let Err(problem) = sent {
-        let error = Packet { kind: PacketKind::Error.into(), data: problem.into(), ..Packet::default() };
+        let error =
+            Packet { kind: PacketKind::Error.into(), data: problem.to_string().into(), ..Packet::default() };
         // If the engine has ended the transfer, it knows why.
         let _ = packets.send(Ok(error)).await;
     }
 }
 
 /// Runs work that reads files.
-async fn blocking(work: impl FnOnce() -> Result<(), String> + Send + 'static) -> Result<(), String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
+async fn blocking(
+    work: impl FnOnce() -> Result<(), TransferError> + Send + 'static,
+) -> Result<(), TransferError> {
+    tokio::task::spawn_blocking(work).await?
 }
 
 fn put(packets: &Packets, packet: Packet) -> Result<(), SendError> {
@@ -62,15 +84,14 @@ fn put(packets: &Packets, packet: Packet) -> Result<(), SendError> {
 }
 
 /// Describes all files, and marks the end with an empty description.
-fn describe(files: &Files, paths: &Paths, packets: &Packets) -> Result<(), String> {
-    let selection = Selection::new(&files.folder, files.included.clone(), &files.followed, &files.excluded)
-        .map_err(|error| error.to_string())?;
+fn describe(files: &Files, paths: &Paths, packets: &Packets) -> Result<(), TransferError> {
+    let selection = Selection::new(&files.folder, files.included.clone(), &files.followed, &files.excluded)?;
     let mut send = |file: FileDescription| {
         paths.lock().unwrap_or_else(PoisonError::into_inner).push(file.path.clone());
         put(packets, Packet { file: Some(file), ..Packet::default() })
     };
-    let described = describe_files(&files.folder, &selection, &mut send);
-    described.and_then(|()| put(packets, Packet::default())).map_err(|error| error.to_string())
+    describe_files(&files.folder, &selection, &mut send)?;
+    Ok(put(packets, Packet::default())?)
 }
 
 /// Sends the content of the files that the engine asks for.
@@ -79,24 +100,24 @@ async fn answer(
     paths: &Paths,
     mut requests: Streaming<Packet>,
     packets: &Packets,
-) -> Result<(), String> {
-    while let Some(request) = requests.message().await.map_err(|status| status.message().to_owned())? {
+) -> Result<(), TransferError> {
+    while let Some(request) = requests.message().await? {
         match request.kind() {
             PacketKind::Request => {
                 let id = request.id;
                 let place = usize::try_from(id).unwrap_or(usize::MAX);
                 let path = paths.lock().unwrap_or_else(PoisonError::into_inner).get(place).cloned();
-                let path = path.ok_or_else(|| format!("there is no file with the number {id}"))?;
+                let path = path.ok_or(TransferError::UnknownFile(id))?;
                 let file = folder.join(&path);
                 let packets = packets.clone();
-                blocking(move || send_content(&file, &path, id, &packets).map_err(|error| error.to_string()))
-                    .await?;
+                blocking(move || Ok(send_content(&file, &path, id, &packets)?)).await?;
             }
             PacketKind::End => {
                 let end = Packet { kind: PacketKind::End.into(), ..Packet::default() };
-                return packets.send(Ok(end)).await.map_err(|_| SendError::Ended.to_string());
+                return packets.send(Ok(end)).await.map_err(|_| SendError::Ended.into());
             }
-            PacketKind::Error => return Err(String::from_utf8_lossy(&request.data).into_owned()),
+            PacketKind::Error => return Err(TransferError::Aborted(request.data)),
+            // Only this side sends these.
             PacketKind::Description | PacketKind::Content => {}
         }
     }
