@@ -14,12 +14,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::Docker;
+use mesita_api::marathon::{App, Container, Parameter, PortMapping};
 use mesita_api::replicas::{ROLE_RETRY_INTERVAL, ROLE_TIMEOUT};
 use mesita_docker::engine::{ReadContainers as _, explain, is_absent};
-use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
+use super::error::ProjectError;
 use super::remote::RemoteProject;
 
 /// The first port of the first range. Agents have the ports from 20000, and the kernel those from 32768.
@@ -43,15 +44,19 @@ pub(super) struct PortRange {
 impl PortRange {
     /// Reserves a range in which no program listens. `None` if there is none.
     pub(super) fn reserve() -> Option<Self> {
-        let listen = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
+        let listen = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let offset = rand::random_range(0..RANGE_COUNT);
-        (0..RANGE_COUNT).find_map(|index| {
+        for index in 0..RANGE_COUNT {
             // Round numbers are popular with other programs.
             let first = FIRST_PORT + (index + offset) % RANGE_COUNT * RANGE_SIZE + 1;
             let last = first + RANGE_SIZE - 3;
-            let range = Self { first, last, _lock: listen(last + 1)? };
-            (first..=last).all(|port| listen(port).is_some()).then_some(range)
-        })
+            if let Ok(lock) = listen(last + 1)
+                && (first..=last).all(|port| listen(port).is_ok())
+            {
+                return Some(Self { first, last, _lock: lock });
+            }
+        }
+        None
     }
 
     /// The first and the last port.
@@ -69,17 +74,14 @@ pub(super) struct PublishedPorts {
 
 /// Lets the engine publish the ports of an app in a [`PortRange`]. With ports of the agent, a container that gets another one
 /// would be replaced, and an agent among many has only ten.
-pub(super) fn publish_in(PublishedPorts { address, range }: &PublishedPorts, app: &mut Value) {
-    let Some(mappings) = app.pointer_mut("/container/portMappings").and_then(Value::as_array_mut) else {
+pub(super) fn publish_in(PublishedPorts { address, range }: &PublishedPorts, app: &mut App) {
+    let Some(Container { port_mappings: Some(mappings), docker: Some(docker), .. }) = &mut app.container
+    else {
         return;
     };
-    let flags = std::mem::take(mappings).into_iter().map(|mapping| {
-            let port = &mapping["containerPort"];
-            let protocol = mapping["protocol"].as_str().unwrap_or("tcp");
-            json!({ "key": "publish", "value": format!("{address}:{}-{}:{port}/{protocol}", range.start(), range.end()) })
-        });
-    if let Some(parameters) = app.pointer_mut("/container/docker/parameters").and_then(Value::as_array_mut) {
-        parameters.extend(flags);
+    for PortMapping { container_port, protocol, .. } in mappings.drain(..) {
+        let value = format!("{address}:{}-{}:{container_port}/{protocol}", range.start(), range.end());
+        docker.parameters.push(Parameter { key: "publish".to_owned(), value });
     }
 }
 
@@ -125,6 +127,17 @@ impl Forwarder {
     }
 }
 
+/// Takes the result of `Service::address`. `None` if the port is not published, as in an internal network.
+///
+/// # Errors
+/// The port is published, but this process cannot listen for it.
+pub fn if_published(address: Result<SocketAddr, ProjectError>) -> Result<Option<SocketAddr>, ProjectError> {
+    match address {
+        Err(ProjectError::NotPublished { .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// The variable in which a command finds the address for a port of a service.
 #[must_use]
 pub fn address_variable(service: &str, port: impl std::fmt::Display) -> String {
@@ -142,6 +155,7 @@ pub(super) async fn present_address(
         found => found.map_err(|error| io::Error::other(explain(&error)))?,
     };
     let bindings = found.network_settings.and_then(|settings| settings.ports?.remove(port)?);
+    // The engine leaves the address or the port of a binding empty if it has none.
     Ok(bindings.into_iter().flatten().find_map(|binding| {
         let address = binding.host_ip.and_then(|text| text.parse::<Ipv4Addr>().ok());
         let address = address.filter(|address| !address.is_unspecified()).unwrap_or(Ipv4Addr::LOCALHOST);
@@ -209,5 +223,12 @@ mod tests {
     fn projects_get_ranges_of_their_own() {
         let ranges: Vec<PortRange> = (0..20).map(|_| PortRange::reserve().expect("a free range")).collect();
         assert_eq!(std::collections::BTreeSet::from_iter(ranges.iter().map(|range| range.first)).len(), 20);
+    }
+
+    #[test]
+    fn only_an_unpublished_port_may_lack_an_address() {
+        let internal = ProjectError::NotPublished { service: "db".into(), port: 1, remedy: String::new() };
+        assert_eq!(if_published(Err(internal)).unwrap(), None);
+        if_published(Err(ProjectError::of_request("too many open files"))).unwrap_err();
     }
 }

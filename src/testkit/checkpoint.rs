@@ -2,52 +2,31 @@
 //!
 //! The project need not be that of a test, and one process can restore what another one has saved. Its containers must be on
 //! the engine of this process. Folders of the host, external volumes and volumes with driver options are not saved (`unsaved`).
+//!
+//! [`save`] waits for the jobs and notes what runs (`prepare`), archives the volumes (`stop_and_save`), and starts the services.
+//! [`restore`] replaces the containers and the volumes (`restore_volumes`), and starts the services that the manifest lists.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
-use futures_util::future::try_join_all;
 use mesita_api::docker::is_name;
-use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection};
+use mesita_api::projects::{Goal, ProjectChange, ProjectStatus};
 use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
-use mesita_os::files::{private_directory, remove, write_private};
-use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
-use serde::{Deserialize, Serialize};
+use mesita_definitions::AppSpec;
+use mesita_os::files::{private_directory, remove};
+use mesita_project::containers::{ProjectContainers, ServiceContainer};
 
 use super::error::ProjectError;
 use super::faults::heal_project;
 use super::health::has_completed;
-use super::jobs::await_jobs;
-use super::remote::{RemoteProject, selection};
+use super::jobs::{await_jobs, failed_job};
+use super::manifest::{ARCHIVE_FILE, MANIFEST_FILE, Manifest, NEW_ARCHIVE_FILE, Scales};
+use super::remote::{RemoteProject, remove_containers, selection};
 use super::unsaved;
-use super::volume_archive::{self, DataVolume};
-
-/// The file with the [`Manifest`]. It is written last, so a checkpoint without it is incomplete.
-const MANIFEST_FILE: &str = "checkpoint.json";
-/// The file with the content of the volumes.
-const ARCHIVE_FILE: &str = "volumes.tar";
-/// That file while it is written, so that a failure keeps an earlier checkpoint.
-const UNFINISHED_FILE: &str = "volumes.tar.new";
-
-/// What a checkpoint knows besides the content of the volumes.
-#[derive(Debug, Serialize, Deserialize)]
-struct Manifest {
-    project: String,
-    volumes: Vec<DataVolume>,
-    /// The services that were neither stopped nor completed, with their numbers of containers.
-    scales: BTreeMap<String, u32>,
-    /// The services that had completed.
-    completed: BTreeSet<String>,
-    /// The services that completed ones have waited for. They start first, because the others no longer wait for them through those.
-    #[serde(default)]
-    prerequisites: BTreeSet<String>,
-    /// The length of the archive. Checkpoints of 0.2.0 do not have it.
-    #[serde(default)]
-    archive_bytes: Option<u64>,
-}
+use super::volume_archive;
 
 /// How a checkpoint is saved.
 pub struct SaveOptions<'a> {
@@ -61,10 +40,8 @@ pub struct SaveOptions<'a> {
 
 /// The services of a project whose volumes were restored.
 pub(super) struct RestoredServices {
-    /// Those that should run, with their numbers of containers.
-    pub(super) scales: BTreeMap<String, u32>,
-    /// Those among them that must be healthy before the others start.
-    pub(super) prerequisites: BTreeSet<String>,
+    /// Those that should run, as [`Manifest::start_stages`] returns them.
+    pub(super) stages: Vec<Scales>,
     /// Those among them that have kept their containers.
     pub(super) kept: BTreeSet<String>,
 }
@@ -102,11 +79,24 @@ pub fn named(checkpoints: &Path, name: &str) -> Result<PathBuf, ProjectError> {
 }
 
 /// The names of the complete checkpoints in the result of [`directory_of`], sorted.
-#[must_use]
-pub fn names(checkpoints: &Path) -> Vec<String> {
-    let entries = fs::read_dir(checkpoints).into_iter().flatten().flatten();
-    let complete = entries.filter(|entry| entry.path().join(MANIFEST_FILE).exists());
-    Vec::from_iter(complete.filter_map(|entry| entry.file_name().into_string().ok()).collect::<BTreeSet<_>>())
+///
+/// # Errors
+/// The directory exists, but cannot be read.
+pub fn names(checkpoints: &Path) -> Result<Vec<String>, ProjectError> {
+    let unreadable = ProjectError::of_file(checkpoints);
+    let entries = match fs::read_dir(checkpoints) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(&unreadable)?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(&unreadable)?;
+        if entry.path().is_dir() && entry.path().join(MANIFEST_FILE).try_exists().map_err(&unreadable)? {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
 }
 
 /// Heals the faults, stops the services, saves the volumes in `directory`, and waits until the services are healthy again.
@@ -114,7 +104,7 @@ pub fn names(checkpoints: &Path) -> Vec<String> {
 /// start again all the same.
 ///
 /// # Errors
-/// The directory cannot be written, the user interrupts, or a service does not become healthy in time.
+/// A job has failed, the directory cannot be written, the user interrupts, or a service does not become healthy in time.
 pub async fn save(
     target: &Target,
     project: &str,
@@ -139,7 +129,7 @@ pub async fn restore(
     let remote = connect(target, project).await?;
     let restoring = async {
         let services = restore_volumes(&remote, directory, RestoreScope::All).await?;
-        start(&remote, services.prerequisites, services.scales.into_keys().collect()).await
+        start(&remote, services.stages).await
     };
     remote.within(timeout, "the reset", restoring).await
 }
@@ -173,27 +163,32 @@ pub(super) async fn save_in(
     options: &SaveOptions<'_>,
     interrupt: impl Future<Output = ()>,
 ) -> Result<(), ProjectError> {
-    let mut interrupt = std::pin::pin!(async {
-        interrupt.await;
-        ProjectError::Request("the checkpoint was interrupted, and has changed nothing".to_owned())
-    });
+    let mut interrupt = std::pin::pin!(interrupt);
     let preparing = remote.within(options.timeout, "the checkpoint", prepare(remote, options));
-    let (manifest, containers, image) = tokio::select! {
+    let prepared = tokio::select! {
         prepared = preparing => prepared?,
-        error = &mut interrupt => return Err(error),
+        () = &mut interrupt => {
+            return Err(ProjectError::of_request(
+                "the checkpoint was interrupted before it stopped a service; it may have healed the faults",
+            ));
+        }
     };
-    let starting = start(remote, manifest.prerequisites.clone(), manifest.scales.keys().cloned().collect());
-    let saving = stop_and_save(remote, directory, manifest, &containers, &image);
+    let starting = start(remote, prepared.manifest.start_stages());
+    let saving = stop_and_save(remote, directory, prepared);
     let saved = tokio::select! {
-        saved = remote.within(options.timeout, "the checkpoint", saving) => saved,
-        error = &mut interrupt => {
+        saved = remote.within(options.timeout, "the checkpoint", saving) => Some(saved),
+        () = &mut interrupt => {
             options.reporter.note("starting the services again");
-            Err(error)
+            None
         }
     };
     let started = remote.within(options.timeout, "the start after the checkpoint", starting).await;
-    let Err(error) = saved else { return started };
-    let unfinished = directory.join(UNFINISHED_FILE);
+    let error = match saved {
+        Some(Ok(())) => return started,
+        Some(Err(error)) => error,
+        None => interrupted(&started),
+    };
+    let unfinished = directory.join(NEW_ARCHIVE_FILE);
     let removed = remove(&unfinished).map_err(ProjectError::of_file(&unfinished));
     for outcome in [started, removed, volume_archive::remove_helpers(&remote.engine).await] {
         if let Err(problem) = outcome {
@@ -203,46 +198,76 @@ pub(super) async fn save_in(
     Err(error)
 }
 
-/// Waits for the jobs, and warns of the data that will be missing. Returns the manifest, the containers, and an image for the
-/// helper container.
-async fn prepare(
-    remote: &RemoteProject,
-    options: &SaveOptions<'_>,
-) -> Result<(Manifest, Vec<ServiceContainer>, String), ProjectError> {
-    heal_project(&remote.target, remote.name()).await?;
-    await_jobs(remote, &options.jobs, options.reporter).await?;
-    let (status, containers, image) = survey(remote).await?;
-    let mut manifest = Manifest {
-        project: remote.name().to_owned(),
-        volumes: volume_archive::data_volumes(&remote.engine).await?,
-        scales: BTreeMap::new(),
-        completed: BTreeSet::new(),
-        prerequisites: BTreeSet::new(),
-        archive_bytes: None,
+/// The error for an interrupt that came when the services had begun to stop. `started` is the outcome of their restart.
+fn interrupted(started: &Result<(), ProjectError>) -> ProjectError {
+    let services = if started.is_ok() {
+        "the services run again, but may have lost what they had in memory"
+    } else {
+        "not all services run again; `mesita compose start` starts them"
     };
-    for (name, service) in status.services.into_iter().filter(|(_, one)| !one.is_one_off && !one.is_stopped) {
-        if has_completed(&service) {
-            manifest.completed.insert(name);
-        } else {
-            manifest.scales.insert(name, service.scale);
-        }
+    ProjectError::Request(format!(
+        "the checkpoint was interrupted, and has saved nothing; the faults are healed, and {services}"
+    ))
+}
+
+/// What a checkpoint learns before it stops the services.
+struct PreparedSave {
+    manifest: Manifest,
+    containers: Vec<ServiceContainer>,
+    helper_image: String,
+}
+
+/// Heals the faults, waits for the jobs, and warns of the data that will be missing.
+async fn prepare(remote: &RemoteProject, options: &SaveOptions<'_>) -> Result<PreparedSave, ProjectError> {
+    heal_project(&remote.target, remote.name()).await?;
+    for job in await_jobs(remote, &options.jobs, options.reporter).await? {
+        options.reporter.warning(&format!(
+            "the checkpoint interrupts {job} and saves what it has written so far; {job} runs again now, and after each restore"
+        ));
     }
-    manifest.prerequisites =
-        ServiceGraph::of_containers(&containers).with_dependencies(manifest.completed.clone());
-    manifest.prerequisites.retain(|name| manifest.scales.contains_key(name));
+    let status = remote.status().await?;
+    if let Some(job) = failed_job(&status, &options.jobs) {
+        let problem = format!(
+            "nothing was saved, because the job {job} has failed; start it again, or stop it to save the data as it is"
+        );
+        return Err(remote.failure(problem).await);
+    }
+    volume_archive::remove_helpers(&remote.engine).await?;
+    let containers = remote.engine.list().await?;
+    let helper_image = helper_image(remote, &containers)?;
+    let volumes = volume_archive::data_volumes(&remote.engine).await?;
+    let manifest = Manifest::new(&status, &deployed_apps(remote, &status).await?, volumes);
     for warning in unsaved::warnings(&remote.engine, &containers, &manifest.volumes).await? {
         options.reporter.warning(&warning);
     }
-    Ok((manifest, containers, image))
+    Ok(PreparedSave { manifest, containers, helper_image })
+}
+
+/// The cluster's definitions of the services, by their ids.
+async fn deployed_apps(
+    remote: &RemoteProject,
+    status: &ProjectStatus,
+) -> Result<BTreeMap<String, AppSpec>, ProjectError> {
+    let client = remote.client()?;
+    let mut apps = BTreeMap::new();
+    for service in status.services.values() {
+        if !service.is_one_off {
+            let document = client.services().definition(&service.app_id).await?;
+            apps.insert(
+                service.app_id.clone(),
+                AppSpec::of_document(&document).map_err(ProjectError::of_request)?,
+            );
+        }
+    }
+    Ok(apps)
 }
 
 async fn stop_and_save(
     remote: &RemoteProject,
     directory: &Path,
-    mut manifest: Manifest,
-    containers: &[ServiceContainer],
-    image: &str,
+    prepared: PreparedSave,
 ) -> Result<(), ProjectError> {
+    let PreparedSave { manifest, containers, helper_image } = prepared;
     let unwritable = ProjectError::of_file(directory);
     private_directory(directory).map_err(&unwritable)?;
     // Only a service that can write to a volume has something to save, and so needs its grace period.
@@ -252,15 +277,11 @@ async fn stop_and_save(
     };
     let writers: BTreeSet<&String> = containers.iter().filter(writes).map(|one| &one.service).collect();
     let (writers, others) = manifest.scales.keys().cloned().partition(|name| writers.contains(name));
-    kill(remote, others).await?;
+    remote.kill(others).await?;
     remote.release(ProjectChange::Stop(selection(writers, Goal::Started))).await?;
-    let archive = directory.join(UNFINISHED_FILE);
-    volume_archive::save(&remote.engine, &manifest.volumes, image, &archive).await?;
-    manifest.archive_bytes = Some(fs::metadata(&archive).map_err(&unwritable)?.len());
-    let text = serde_json::to_vec(&manifest).map_err(ProjectError::of_request)?;
-    remove(&directory.join(MANIFEST_FILE)).map_err(&unwritable)?;
-    fs::rename(archive, directory.join(ARCHIVE_FILE)).map_err(&unwritable)?;
-    write_private(directory, MANIFEST_FILE, &text).map_err(&unwritable)
+    let archive = directory.join(NEW_ARCHIVE_FILE);
+    volume_archive::save(&remote.engine, &manifest.volumes, &helper_image, &archive).await?;
+    manifest.commit(directory).map_err(&unwritable)
 }
 
 /// Ends the services and restores the volumes.
@@ -269,40 +290,36 @@ pub(super) async fn restore_volumes(
     directory: &Path,
     scope: RestoreScope,
 ) -> Result<RestoredServices, ProjectError> {
-    let path = directory.join(MANIFEST_FILE);
+    let mut manifest = Manifest::read(directory, remote.name())?;
     let archive = directory.join(ARCHIVE_FILE);
-    if !path.exists() {
-        return Err(ProjectError::Invalid(format!("there is no checkpoint in {}", directory.display())));
-    }
-    let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<Manifest>(&text)?));
-    let manifest = read.map_err(ProjectError::of_file(&path))?;
-    if manifest.project != remote.name() {
-        return Err(ProjectError::Invalid(format!("the checkpoint is one of {}", manifest.project)));
-    }
-    let length = fs::metadata(&archive).map_err(ProjectError::of_file(&archive))?.len();
-    if let Some(saved) = manifest.archive_bytes.filter(|saved| *saved != length) {
-        return Err(ProjectError::Invalid(format!(
-            "nothing was changed, because {} has {length} bytes instead of {saved}; save the checkpoint again",
-            archive.display()
-        )));
-    }
     let archive = tokio::fs::File::open(&archive).await.map_err(ProjectError::of_file(&archive))?;
-    let (status, containers, image) = survey(remote).await?;
+    let status = remote.status().await?;
+    let containers = remote.engine.list().await?;
+    let image = helper_image(remote, &containers)?;
+    heal_project(&remote.target, remote.name()).await?;
+    volume_archive::remove_helpers(&remote.engine).await?;
     let kept = match scope {
         RestoreScope::All => BTreeSet::new(),
         RestoreScope::OnlyNeeded => unaffected_services(&manifest, &containers),
     };
-    // A completed service stays so, because others depend on that, and because a second run would change the data.
-    let services = status.services.into_iter().filter(|(name, _)| !kept.contains(name));
-    let ending =
-        services.filter(|(name, service)| !(manifest.completed.contains(name) && has_completed(service)));
-    let ending: BTreeSet<String> = ending.map(|(name, _)| name).collect();
-    let mut scales = manifest.scales;
-    scales.extend(manifest.completed.into_iter().filter(|name| ending.contains(name)).map(|name| (name, 1)));
-    kill(remote, ending).await?;
-    remove_containers(remote, |container| container.is_one_off || !kept.contains(&container.service)).await?;
+    let mut ending = BTreeSet::new();
+    for (name, service) in status.services {
+        if manifest.completed.contains(&name) {
+            // A completed service stays so, because others depend on that, and because a second run would change the data.
+            if has_completed(&service) {
+                continue;
+            }
+            manifest.scales.insert(name.clone(), 1);
+        }
+        if !kept.contains(&name) {
+            ending.insert(name);
+        }
+    }
+    remote.kill(ending).await?;
+    remove_containers(&remote.engine, |container| container.is_one_off || !kept.contains(&container.service))
+        .await?;
     volume_archive::restore(&remote.engine, &manifest.volumes, &image, archive).await?;
-    Ok(RestoredServices { scales, prerequisites: manifest.prerequisites, kept })
+    Ok(RestoredServices { stages: manifest.start_stages(), kept })
 }
 
 /// The services that can go on running while the volumes are replaced.
@@ -315,47 +332,40 @@ fn unaffected_services(manifest: &Manifest, containers: &[ServiceContainer]) -> 
     manifest.scales.keys().filter(|name| !has_affected(name)).cloned().collect()
 }
 
-/// Heals the faults. Returns the state of the project, its containers, and an image for the helper container.
-async fn survey(
-    remote: &RemoteProject,
-) -> Result<(ProjectStatus, Vec<ServiceContainer>, String), ProjectError> {
-    let status = remote.status().await?;
-    let containers = remote.engine.list().await?;
-    heal_project(&remote.target, remote.name()).await?;
-    volume_archive::remove_helpers(&remote.engine).await?;
+/// An image for the helper container of `volume_archive`. Any image serves that the engine has.
+fn helper_image(remote: &RemoteProject, containers: &[ServiceContainer]) -> Result<String, ProjectError> {
     let image = containers.iter().find_map(|container| container.summary.image_id.clone());
-    let missing = || ProjectError::Invalid(format!("{} has no container on this machine", remote.name()));
-    Ok((status, containers, image.ok_or_else(missing)?))
+    image.ok_or_else(|| ProjectError::Invalid(format!("{} has no container on this machine", remote.name())))
 }
 
-/// Stops services without a grace period.
-pub(super) async fn kill(remote: &RemoteProject, services: BTreeSet<String>) -> Result<(), ProjectError> {
-    let stop = Selection { stop_timeout_seconds: Some(0), ..selection(services.clone(), Goal::Started) };
-    let client = remote.client()?;
-    let release = client.change(&ProjectChange::Stop(stop)).await?.release;
-    remote.engine.kill_all(|container| services.contains(&container.service)).await?;
-    remote.conclude(client.verdict(release).await?).await
-}
-
-/// Removes containers, all at once.
-pub(super) async fn remove_containers(
-    remote: &RemoteProject,
-    is_meant: impl Fn(&ServiceContainer) -> bool,
-) -> Result<(), ProjectError> {
-    let containers = remote.engine.list().await?;
-    let removal = ContainerChange::Remove { with_volumes: true };
-    let meant = containers.iter().filter(|container| is_meant(container));
-    try_join_all(meant.map(|container| remote.engine.change(&container.id, removal))).await?;
+async fn start(remote: &RemoteProject, stages: Vec<Scales>) -> Result<(), ProjectError> {
+    for stage in stages {
+        remote.release(ProjectChange::Start(selection(stage.into_keys().collect(), Goal::Healthy))).await?;
+    }
     Ok(())
 }
 
-async fn start(
-    remote: &RemoteProject,
-    prerequisites: BTreeSet<String>,
-    all: BTreeSet<String>,
-) -> Result<(), ProjectError> {
-    if !prerequisites.is_empty() {
-        remote.release(ProjectChange::Start(selection(prerequisites, Goal::Healthy))).await?;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupt_says_that_the_services_run_only_if_they_do() {
+        assert!(interrupted(&Ok(())).to_string().contains("the services run again, but may have lost"));
+        assert!(interrupted(&Err(ProjectError::Removed)).to_string().contains("not all services run again"));
     }
-    remote.release(ProjectChange::Start(selection(all, Goal::Healthy))).await
+
+    #[test]
+    fn a_directory_that_cannot_be_read_is_no_empty_list() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        for (name, file) in [("b", MANIFEST_FILE), ("a", MANIFEST_FILE), ("cut", NEW_ARCHIVE_FILE)] {
+            fs::create_dir(at(name)).unwrap();
+            fs::write(at(name).join(file), "").unwrap();
+        }
+        fs::write(at("file"), "").unwrap();
+        assert_eq!(names(folder.path()).unwrap(), ["a", "b"]);
+        assert!(names(&at("absent")).unwrap().is_empty());
+        assert!(matches!(names(&at("file")), Err(ProjectError::File { .. })));
+    }
 }

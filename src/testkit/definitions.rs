@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use mesita_api::projects::{Apply, Goal};
-use mesita_api::task_labels::{HEALTH, HealthSettings};
+use mesita_api::marathon::App;
+use mesita_api::projects::{Apply, Goal, Recreate, ServiceDefinition};
+use mesita_api::task_labels::{self, HEALTH, HealthSettings};
 use mesita_client::Reporter;
 use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_compose::apps::ImageFacts;
@@ -16,7 +16,7 @@ use mesita_project::apply::DeploymentPlan;
 use mesita_project::containers::ProjectContainers;
 use mesita_project::release::{self, ReleaseOptions};
 use mesita_project::sources::Definitions;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::addresses::{PublishedPorts, publish_in};
 use super::command::Command;
@@ -36,14 +36,53 @@ const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 pub(super) struct TestDefinitions {
     /// The project after its isolation.
     pub(super) loaded: Loaded,
-    /// The request that starts it.
-    pub(super) apply: Apply,
+    /// The request that starts it, without its services.
+    empty_request: Apply,
+    services: Vec<TestService>,
     pub(super) replicas: ReplicaSets,
     options: ProjectOptions,
     /// The ports of the host that its containers get.
     ports: Option<PublishedPorts>,
-    /// The image of each service.
+    /// The images that the engine has described in time, by service.
     images: BTreeMap<String, ImageFacts>,
+}
+
+/// A service of a test's project. [`TestService::render`] turns it into a part of a request.
+#[derive(Clone, Debug)]
+struct TestService {
+    name: String,
+    app: App,
+    /// The content of the app's label [`HEALTH`]. `None` without a health check.
+    health: Option<HealthSettings>,
+    /// The rest of the definition. Its own app is empty.
+    definition: ServiceDefinition,
+}
+
+impl TestService {
+    fn new(mut definition: ServiceDefinition, ports: Option<&PublishedPorts>) -> Result<Self, ProjectError> {
+        let name = release::service_name(&definition).to_owned();
+        let mut app: App = serde_json::from_value(definition.app.take()).map_err(ProjectError::of_request)?;
+        // The copies of a project ask for the same hosts, and only the first gets them.
+        app.labels.insert(ROUTES_OPTIONAL.to_owned(), "true".to_owned());
+        if let Some(ports) = ports {
+            publish_in(ports, &mut app);
+        }
+        let mut health = None;
+        if let Some(label) = app.labels.get(HEALTH) {
+            let settings = task_labels::health(label).map_err(ProjectError::of_request)?;
+            // Each check starts a process through the engine, and those of eight small stacks can take two processors.
+            health = Some(HealthSettings { adaptive: true, ..settings });
+        }
+        Ok(Self { name, app, health, definition })
+    }
+
+    fn render(&self, instances: u32) -> ServiceDefinition {
+        let mut app = App { instances, ..self.app.clone() };
+        if let Some(health) = &self.health {
+            app.labels.insert(HEALTH.to_owned(), json!(health).to_string());
+        }
+        ServiceDefinition { app: json!(app), ..self.definition.clone() }
+    }
 }
 
 impl TestDefinitions {
@@ -54,33 +93,67 @@ impl TestDefinitions {
         ports: Option<PublishedPorts>,
         reporter: &dyn Reporter,
     ) -> Result<Self, ProjectError> {
-        let mut apply = request(&loaded, reporter).await?;
-        for service in &mut apply.services {
-            // The copies of a project ask for the same hosts, and only the first gets them.
-            service.app["labels"][ROUTES_OPTIONAL] = json!("true");
-            ports.iter().for_each(|ports| publish_in(ports, &mut service.app));
+        let mut empty_request = request(&loaded, reporter).await?;
+        let mut services = Vec::new();
+        for definition in std::mem::take(&mut empty_request.services) {
+            services.push(TestService::new(definition, ports.as_ref())?);
         }
         let images = mesita_images::known(&loaded.project.name, &loaded.project.services).await;
         let replicas = ReplicaSets::of_files(&loaded.project);
-        Self { loaded, apply, replicas, options, ports, images }.for_volumes(VolumeContent::Empty)
+        let definitions = Self { loaded, empty_request, services, replicas, options, ports, images };
+        Ok(definitions.for_volumes(VolumeContent::Empty))
     }
 
     /// Paces the health checks for containers that start on volumes with this content.
-    pub(super) fn for_volumes(mut self, content: VolumeContent) -> Result<Self, ProjectError> {
+    pub(super) fn for_volumes(mut self, content: VolumeContent) -> Self {
         // If the engine has not described an image, the service may have data in any folder.
         let unknown = ImageFacts { volumes: vec!["/".to_owned()], ..ImageFacts::default() };
-        for service in &mut self.apply.services {
-            let name = release::service_name(service);
-            let image = self.images.get(name).unwrap_or(&unknown);
-            let interval = readiness::start_interval(&self.loaded.project, name, image, content);
-            adapt_health_check(&mut service.app, interval)?;
+        for TestService { name, app, health, .. } in &mut self.services {
+            if let (Some(check), Some(health)) = (app.health_checks.first(), health) {
+                let image = self.images.get(name).unwrap_or(&unknown);
+                let interval = readiness::start_interval(&self.loaded.project, name, check, image, content);
+                health.start_interval = Some(interval.as_secs_f64());
+            }
         }
-        Ok(self)
+        self
     }
 
-    /// The health check of a service, if it has one.
-    pub(super) fn health_check(&self, service: &str) -> Option<Command> {
-        readiness::check_command(self.loaded.project.services.get(service)?, self.images.get(service)?)
+    /// The request that starts the project.
+    pub(super) fn start_request(&self) -> Apply {
+        let services = self.services.iter().map(|service| service.render(service.app.instances));
+        Apply { services: services.collect(), ..self.empty_request.clone() }
+    }
+
+    /// The request that gives services these numbers of containers. `recreate` gets the name of each.
+    pub(super) fn scaled(
+        &self,
+        scales: &BTreeMap<String, u32>,
+        goal: Goal,
+        recreate: impl Fn(&str) -> Recreate,
+    ) -> Apply {
+        let mut apply = Apply { goal, ..self.empty_request.clone() };
+        for service in &self.services {
+            if let Some(&instances) = scales.get(&service.name) {
+                apply.services.push(ServiceDefinition {
+                    recreate: recreate(&service.name),
+                    stays_completed: true,
+                    ..service.render(instances)
+                });
+            }
+        }
+        apply
+    }
+
+    /// The services that have a health check.
+    pub(super) fn checked_services(&self) -> BTreeSet<String> {
+        let checked = self.services.iter().filter(|service| !service.app.health_checks.is_empty());
+        checked.map(|service| service.name.clone()).collect()
+    }
+
+    /// The health check that the cluster runs for a service, if it has one.
+    pub(super) fn health_check(&self, name: &str) -> Option<Command> {
+        let service = self.services.iter().find(|service| service.name == name)?;
+        readiness::check_command(service.app.health_checks.first()?, service.health.as_ref()?)
     }
 
     /// Reads the files again, with another number of replicas for a service with templates.
@@ -143,11 +216,11 @@ pub async fn isolate_like_copy(loaded: &mut Loaded) -> Result<(), ProjectError> 
     Ok(())
 }
 
+/// Whether a folder is missing, or has only placeholders. What cannot be read counts as content, so the folder stays mounted.
 fn is_empty(path: &Path) -> bool {
+    let is_placeholder = |entry: fs::DirEntry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name);
     match fs::read_dir(path) {
-        Ok(entries) => {
-            entries.flatten().all(|entry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name))
-        }
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_placeholder)),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     }
 }
@@ -170,14 +243,63 @@ async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, Proj
     })
 }
 
-/// Paces the health check of an app, and lets it give way to other work.
-/// Each check starts a process through the engine, and those of
-/// eight small stacks can take two processors.
-fn adapt_health_check(app: &mut Value, start_interval: Duration) -> Result<(), ProjectError> {
-    let label = app.get_mut("labels").and_then(|labels| labels.get_mut(HEALTH));
-    let Some(Value::String(label)) = label else { return Ok(()) };
-    let settings: HealthSettings = serde_json::from_str(label).map_err(ProjectError::of_request)?;
-    let start_interval = Some(start_interval.as_secs_f64());
-    *label = json!(HealthSettings { adaptive: true, start_interval, ..settings }).to_string();
-    Ok(())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The definitions of a project whose images the engine has not described.
+    fn without_images() -> TestDefinitions {
+        let folder = tempfile::tempdir().unwrap();
+        let text = "name: shop\nservices:
+      db: {image: a, ports: ['80', '53/udp'], cpus: 0.5, volumes: [/data], healthcheck: {test: [CMD, ping], interval: 7s}}
+      web: {image: a, depends_on: [db]}";
+        fs::write(folder.path().join("compose.yaml"), text).unwrap();
+        let options = ProjectOptions::new(folder.path());
+        let loaded = options.load().unwrap();
+        let images = BTreeMap::new();
+        let ports = Some(PublishedPorts { address: [127, 0, 0, 1].into(), range: 5..=9 });
+        let mut services = Vec::new();
+        for app in mesita_compose::apps::apps(&loaded.project, &images, &Default::default()).unwrap().apps {
+            let definition = ServiceDefinition { app: json!(app), ..ServiceDefinition::default() };
+            services.push(TestService::new(definition, ports.as_ref()).unwrap());
+        }
+        let replicas = ReplicaSets::of_files(&loaded.project);
+        TestDefinitions {
+            loaded,
+            empty_request: Apply::default(),
+            services,
+            replicas,
+            options,
+            ports,
+            images,
+        }
+    }
+
+    #[test]
+    fn a_service_has_its_health_check_although_its_image_is_unknown() {
+        let definitions = without_images();
+        assert_eq!(definitions.health_check("db").unwrap().words, ["ping"]);
+        assert!(definitions.health_check("web").is_none());
+        assert_eq!(Vec::from_iter(definitions.checked_services()), ["db"]);
+    }
+
+    #[test]
+    fn a_request_has_the_ports_the_pace_and_the_scale_of_the_test() {
+        for (content, seconds) in [(VolumeContent::Empty, 7.0), (VolumeContent::Restored, 0.2)] {
+            let definitions = without_images().for_volumes(content);
+            assert_eq!(definitions.start_request().services.len(), 2);
+            let apply = definitions.scaled(&[("db".into(), 3)].into(), Goal::Healthy, |_| Recreate::Never);
+            let [db] = &apply.services[..] else { panic!("{apply:?}") };
+            assert!(db.stays_completed && db.recreate == Recreate::Never);
+            assert_eq!(db.app["instances"], 3);
+            assert_eq!(db.app["container"]["portMappings"], json!([]));
+            let flags = db.app["container"]["docker"]["parameters"].as_array().unwrap();
+            for value in ["127.0.0.1:5-9:80/tcp", "127.0.0.1:5-9:53/udp"] {
+                assert!(flags.contains(&json!({ "key": "publish", "value": value })), "{flags:?}");
+            }
+            let health = task_labels::health(db.app["labels"][HEALTH].as_str().unwrap()).unwrap();
+            assert!(health.adaptive);
+            assert_eq!(health.start_interval, Some(seconds));
+        }
+    }
 }

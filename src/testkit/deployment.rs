@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate, ServiceDefinition};
+use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate};
 use mesita_client::Reporter;
-use mesita_project::release::service_name;
-use serde_json::json;
 
 use super::addresses::Forwarder;
 use super::definitions::TestDefinitions;
@@ -61,14 +59,7 @@ impl Deployment {
 
     /// The request that gives services these numbers of containers, and leaves the present ones alone.
     pub(super) fn scaled(&self, scales: &BTreeMap<String, u32>, goal: Goal) -> Apply {
-        let apply = &self.definitions().apply;
-        let services = apply.services.iter().filter_map(|service| {
-            let mut scaled =
-                ServiceDefinition { recreate: Recreate::Never, stays_completed: true, ..service.clone() };
-            scaled.app["instances"] = json!(scales.get(service_name(service))?);
-            Some(scaled)
-        });
-        Apply { services: services.collect(), goal, ..apply.clone() }
+        self.definitions().scaled(scales, goal, |_| Recreate::Never)
     }
 
     /// See `Project::wait_healthy`.
@@ -88,16 +79,10 @@ impl Deployment {
     /// Keeps the services that are not healthy yet in `waiting`.
     async fn poll_health(&self, waiting: &mut Vec<String>) -> Result<(), ProjectError> {
         let definitions = self.definitions();
-        let has_check = |service: &&ServiceDefinition| service.app["healthChecks"].get(0).is_some();
-        let checked = definitions
-            .apply
-            .services
-            .iter()
-            .filter(has_check)
-            .map(|one| service_name(one).to_owned())
-            .collect();
+        let checked = definitions.checked_services();
         let client = self.remote.client()?;
-        let apps = Vec::from_iter(definitions.apply.services.iter().map(|service| service.app.clone()));
+        let apps =
+            Vec::from_iter(definitions.start_request().services.into_iter().map(|service| service.app));
         let mut revived = BTreeSet::new();
         let mut polls = 0_u64;
         loop {
@@ -118,7 +103,7 @@ impl Deployment {
                 HealthStep::Wait(services) => {
                     *waiting = services;
                     // A service that has crashed during a fault would wait longer and longer for its next start.
-                    if polls % POLLS_PER_RETRY == 0 {
+                    if polls.is_multiple_of(POLLS_PER_RETRY) {
                         client.services().end_launch_delays(&apps).await?;
                     }
                 }

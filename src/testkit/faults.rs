@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault};
+use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault, PATH};
 use mesita_client::Exit;
 use mesita_client::cluster::target::Target;
-use mesita_client::services::faults::{FaultClient, affecting};
+use mesita_client::services::client::{MarathonClient, member};
+use mesita_client::services::faults::FaultClient;
 
 use super::error::ProjectError;
 
@@ -79,8 +80,7 @@ impl Link {
     /// # Errors
     /// As [`Link::delay`], or the jitter is larger than the delay.
     pub async fn delay_with_jitter(&self, delay: Duration, jitter: Duration) -> Result<Outage, ProjectError> {
-        let [ms, jitter_ms] = [delay, jitter].map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-        self.inject(LinkEffect::Delay { ms, jitter_ms }).await
+        self.inject(LinkEffect::Delay { ms: milliseconds(delay), jitter_ms: milliseconds(jitter) }).await
     }
 
     /// All connections share this bandwidth, in each direction.
@@ -137,8 +137,7 @@ impl Outage {
     /// # Errors
     /// The cluster does not answer.
     pub async fn heal_after(&self, time: Duration) -> Result<Self, ProjectError> {
-        let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        FaultClient::new(&self.target)?.heal_after(self.active.id, ms).await?;
+        FaultClient::new(&self.target)?.heal_after(self.active.id, milliseconds(time)).await?;
         Ok(self.clone())
     }
 
@@ -176,8 +175,54 @@ pub async fn lose_agent(target: &Target, number: usize) -> Result<Outage, Projec
 
 /// Ends the faults of a project's links, and brings back lost agents.
 pub(super) async fn heal_project(target: &Target, project: &str) -> Result<(), ProjectError> {
-    for active in affecting(target, Some(project)).await {
-        Outage { target: target.clone(), active }.heal().await?;
+    let faults: Vec<ActiveFault> = match MarathonClient::new(target)?.get(PATH).await {
+        // Only a `mesita node` lacks the route or refuses its user, and a node takes no faults.
+        Err(error) if matches!(error.exit, Exit::NotFound | Exit::NotAuthorized) => return Ok(()),
+        answer => member(answer?, "faults")?,
+    };
+    for active in faults {
+        if active.fault.project().is_none_or(|own| own == project) {
+            Outage { target: target.clone(), active }.heal().await?;
+        }
     }
     Ok(())
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+    use super::*;
+
+    /// Heals a project in a cluster that gives this answer.
+    async fn heal(status: u16, body: &str) -> Result<(), ProjectError> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target::at(format!("http://{}", listener.local_addr().unwrap()));
+        let serving = async {
+            loop {
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut lines = (&mut stream).lines();
+                while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                let head =
+                    format!("HTTP/1.1 {status} -\r\nconnection: close\r\ncontent-length: {}", body.len());
+                stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+            }
+        };
+        tokio::select! {
+            healed = heal_project(&target, "shop") => healed,
+            never = serving => never,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_heal_fails_if_the_faults_are_unknown() {
+        assert_eq!(heal(500, r#"{"message":"broken"}"#).await.unwrap_err().to_string(), "broken");
+        heal(200, r#"{"faults":[7]}"#).await.unwrap_err();
+        heal(200, r#"{"faults":[]}"#).await.unwrap();
+        heal(404, "").await.expect("a node has no faults");
+    }
 }

@@ -27,9 +27,9 @@ impl Service {
             return Err(ProjectError::Invalid(format!("{path} is a folder in {self}; use `copy_out`")));
         }
         // The copy has the permissions of the original, which may not let its owner read it.
-        let read =
-            fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE)).and_then(|()| fs::read(&file));
-        read.map_err(ProjectError::of_file(&file))
+        fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE))
+            .map_err(ProjectError::of_file(&file))?;
+        fs::read(&file).map_err(ProjectError::of_file(&file))
     }
 
     /// Creates or replaces a file. It belongs to the user of the container, and all users can read it.
@@ -39,11 +39,11 @@ impl Service {
     pub async fn write_file(&self, path: &str, content: impl AsRef<[u8]>) -> Result<(), ProjectError> {
         let folder = scratch_folder()?;
         let file = folder.path().join("file");
-        let written = fs::write(&file, content);
-        written
-            .and_then(|()| fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE)))
+        fs::write(&file, content).map_err(ProjectError::of_file(&file))?;
+        fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE))
             .map_err(ProjectError::of_file(&file))?;
         let below = format!("{}/.", path.trim_end_matches('/'));
+        // The engine answers with an error if the path is a file. If the engine itself fails, the copy reports that.
         if matches!(self.files().await?.file_kind(&below).await, Ok(Some(FileKind::Directory))) {
             return Err(ProjectError::Invalid(format!("{path} is a folder in {self}; name a file")));
         }

@@ -27,12 +27,11 @@ pub(super) fn next_step(
     let mut ended = BTreeSet::new();
     for (name, service) in status.services.iter().filter(|(_, one)| !one.is_one_off && !one.is_stopped) {
         for task in &service.tasks {
-            match task.exit_code {
-                Some(_) if signalled.contains(&task.task_id) => drop(ended.insert(name.clone())),
-                Some(code) if code != 0 && !service.will_start => {
-                    return HealthStep::Fail(format!("{name} has exited with {code}, and does not restart"));
-                }
-                _ => {}
+            let Some(code) = task.exit_code else { continue };
+            if signalled.contains(&task.task_id) {
+                ended.insert(name.clone());
+            } else if code != 0 && !service.will_start {
+                return HealthStep::Fail(format!("{name} has exited with {code}, and does not restart"));
             }
         }
         let is_well = |task: &&TaskStatus| {
@@ -43,10 +42,12 @@ pub(super) fn next_step(
             waiting.push(name.clone());
         }
     }
-    match (ended.is_empty(), waiting.is_empty()) {
-        (false, _) => HealthStep::Revive(ended),
-        (true, false) => HealthStep::Wait(waiting),
-        (true, true) => HealthStep::Done,
+    if !ended.is_empty() {
+        HealthStep::Revive(ended)
+    } else if !waiting.is_empty() {
+        HealthStep::Wait(waiting)
+    } else {
+        HealthStep::Done
     }
 }
 

@@ -13,9 +13,10 @@ use mesita_client::Reporter;
 use mesita_compose::apps::image_name;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{PullPolicy, Service};
-use mesita_docker::engine::{RegistryLogins, explain, find_image};
+use mesita_docker::engine::{RegistryLogins, find_image};
 use mesita_images::{ImageEvent, ImageRequest};
 use mesita_project::compose_apps::config_hash;
+use mesita_project::containers::engine_error;
 
 use super::error::ProjectError;
 use super::record;
@@ -91,13 +92,14 @@ impl ImageBuilds {
             }
             ImageEvent::BuildOutput { services, line } => tracing::debug!("{services}: {line}"),
             ImageEvent::Warning { text } => reporter.warning(&text),
+            // The other events are progress, or failures that the result repeats.
             _ => {}
         };
         let built = Box::pin(mesita_images::prepare(&request, &show)).await;
         built.map_err(|error| ProjectError::Image(ProjectError::from(error.for_client(true)).to_string()))?;
         for name in self.names.values() {
             if let Err(error) = remove_earlier(client, name).await {
-                tracing::debug!(problem = %explain(&error), "an earlier version of {name} stays");
+                tracing::debug!(%error, "an earlier version of {name} stays");
             }
         }
         Ok(())
@@ -105,15 +107,18 @@ impl ImageBuilds {
 }
 
 /// Removes the tags for the same settings and earlier files, unless a test uses them. Otherwise each edit would leave an image.
-async fn remove_earlier(client: &Docker, name: &str) -> Result<(), bollard::errors::Error> {
+async fn remove_earlier(client: &Docker, name: &str) -> Result<(), ProjectError> {
     let beginning = &name[..name.len() - DIGEST_DIGITS];
     let filters = HashMap::from([("reference", vec![format!("{beginning}*")])]);
-    let images = client.list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build())).await?;
-    let used = record::used_images();
+    let images = client
+        .list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build()))
+        .await
+        .map_err(engine_error)?;
+    let used = record::used_images()?;
     let tags: Vec<String> = images.into_iter().flat_map(|image| image.repo_tags).collect();
     for tag in tags {
         if tag.starts_with(beginning) && !used.contains(&tag) {
-            client.remove_image(&tag, None::<RemoveImageOptions>, None).await?;
+            client.remove_image(&tag, None::<RemoveImageOptions>, None).await.map_err(engine_error)?;
         }
     }
     Ok(())

@@ -57,7 +57,9 @@ fn replace_container_names(project: &mut Project) {
     for (name, service) in &mut project.services {
         let Some(container) = service.container_name.take() else { continue };
         if let NetworkMode::Networks(networks) = &mut service.networking.mode {
-            networks.iter_mut().for_each(|network| network.aliases.push(container.clone()));
+            for network in networks {
+                network.aliases.push(container.clone());
+            }
         }
         services.insert(container, name.clone());
     }
@@ -91,19 +93,23 @@ fn publish_ports(project: &mut Project, published: &[(String, u16)]) {
             service.networking.mode,
             NetworkMode::Host | NetworkMode::None | NetworkMode::Container(_)
         );
-        let ports = wanted.remove(name).filter(|_| has_ports).unwrap_or_default().into_iter();
-        let ports =
-            ports.filter(|(_, protocol)| *protocol != Protocol::Sctp).map(|(container_port, protocol)| {
-                Port {
+        service.networking.ports.clear();
+        if !has_ports {
+            continue;
+        }
+        // A service in the network of another one has no entry.
+        for (container_port, protocol) in wanted.remove(name).unwrap_or_default() {
+            if protocol != Protocol::Sctp {
+                service.networking.ports.push(Port {
                     position: service.position.clone(),
                     container_port,
                     host_port: HostPort::Any,
                     host_ip: Some(Ipv4Addr::LOCALHOST.into()),
                     protocol,
                     name: None,
-                }
-            });
-        service.networking.ports = ports.collect();
+                });
+            }
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! The output of a service.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use mesita_base::time::Timestamp;
-use mesita_project::containers::{Activity, LogLine, LogRange, Monitor, Subjects};
+use mesita_project::containers::{Activity, LogRange, Monitor, Subjects};
 
 use super::error::ProjectError;
-use super::report::read_log;
+use super::report::{Log, read_log};
 use super::service::Service;
 
 /// Lines at the end of a log among which the latest is searched. Those of stdout and stderr are not strictly in order.
@@ -23,7 +24,7 @@ impl Service {
     /// What the service has written to stdout and stderr, also before its restarts.
     ///
     /// # Errors
-    /// The service has no container.
+    /// The service has no container, or the engine keeps no log of it.
     pub async fn logs(&self) -> Result<String, ProjectError> {
         self.logs_after(LogMark::default()).await
     }
@@ -33,7 +34,7 @@ impl Service {
     /// # Errors
     /// The service has no container.
     pub async fn log_mark(&self) -> Result<LogMark, ProjectError> {
-        let lines = self.lines(LogRange { tail: Some(MARK_LINES), ..LogRange::default() }).await?;
+        let lines = self.log(LogRange { tail: Some(MARK_LINES), ..LogRange::default() }).await?.lines;
         let last = lines.last().and_then(|line| line.time);
         Ok(LogMark { since: last.map(|time| Timestamp::from_nanos(time.nanos() + 1)) })
     }
@@ -41,10 +42,10 @@ impl Service {
     /// What the service has written after a mark.
     ///
     /// # Errors
-    /// The service has no container.
+    /// The service has no container, or the engine keeps no log of it.
     pub async fn logs_after(&self, mark: LogMark) -> Result<String, ProjectError> {
-        let lines = self.lines(LogRange { since: mark.since, ..LogRange::default() }).await?;
-        Ok(lines.iter().map(|line| String::from_utf8_lossy(&line.text) + "\n").collect())
+        let log = self.log(LogRange { since: mark.since, ..LogRange::default() }).await?;
+        whole_text(self, log)
     }
 
     /// Waits until the log has a line that contains `text`, and returns the first such line. Earlier lines count, too.
@@ -82,11 +83,7 @@ impl Service {
                             return Ok(line.into_owned());
                         }
                     }
-                    Activity::HasNoLog(reason) => {
-                        return Err(ProjectError::Invalid(format!(
-                            "the log of {self} cannot be read: {reason}"
-                        )));
-                    }
+                    Activity::HasNoLog(reason) => return Err(unreadable(self, &reason)),
                     Activity::Started(_) | Activity::Exited(_) => {}
                 }
             }
@@ -94,7 +91,31 @@ impl Service {
         remote.within(timeout, &format!("a line of {self} with {text:?}"), searching).await
     }
 
-    pub(super) async fn lines(&self, range: LogRange) -> Result<Vec<LogLine>, ProjectError> {
+    pub(super) async fn log(&self, range: LogRange) -> Result<Log, ProjectError> {
         Ok(read_log(&self.deployment.remote.engine, self.containers().await?, range).await?)
+    }
+}
+
+/// Fails for an unreadable log. A test that looks for errors in an empty text would pass.
+fn whole_text(service: impl Display, log: Log) -> Result<String, ProjectError> {
+    if let Some(reason) = log.unreadable {
+        return Err(unreadable(service, &reason));
+    }
+    Ok(log.lines.iter().map(|line| String::from_utf8_lossy(&line.text) + "\n").collect())
+}
+
+fn unreadable(service: impl Display, reason: &str) -> ProjectError {
+    ProjectError::Invalid(format!("the log of {service} cannot be read: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_cannot_be_read_is_not_an_empty_one() {
+        assert_eq!(whole_text("db", Log::default()).unwrap(), "");
+        let log = Log { unreadable: Some("no driver".into()), ..Log::default() };
+        assert_eq!(whole_text("db", log).unwrap_err().to_string(), "the log of db cannot be read: no driver");
     }
 }

@@ -13,15 +13,14 @@ use super::error::ProjectError;
 
 /// How long an operation may take unless the test says otherwise. A database may need a minute on a busy machine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The compose files of a folder, without and with those that override them. The first one of each list is used.
-const FILE_NAMES: [[&str; 4]; 2] = [
-    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"],
-    [
-        "compose.override.yml",
-        "compose.override.yaml",
-        "docker-compose.override.yml",
-        "docker-compose.override.yaml",
-    ],
+/// The names of the compose file in a folder. The first one that exists is used.
+const MAIN_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+/// The same for the file that overrides it.
+const OVERRIDE_FILES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
 ];
 
 /// The files of a project, and what a test changes about it. A path converts into this.
@@ -166,12 +165,13 @@ fn compose_files(path: &Path) -> Result<Vec<PathBuf>, ProjectError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    match FILE_NAMES.map(|names| names.iter().map(|name| path.join(name)).find(|file| file.exists())) {
-        [Some(main), other] => Ok([main].into_iter().chain(other).collect()),
-        [None, _] => {
-            Err(ProjectError::Definition(format!("the folder {} has no compose.yaml", path.display())))
-        }
-    }
+    let find = |names: &[&str]| names.iter().map(|name| path.join(name)).find(|file| file.exists());
+    let Some(main) = find(&MAIN_FILES) else {
+        return Err(ProjectError::Definition(format!("the folder {} has no compose.yaml", path.display())));
+    };
+    let mut files = vec![main];
+    files.extend(find(&OVERRIDE_FILES));
+    Ok(files)
 }
 
 /// The files on this machine, and texts that stand in for further ones.

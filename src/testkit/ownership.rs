@@ -105,14 +105,22 @@ impl Drop for OwnedProject {
             let runtime = self.runtime.clone();
             let is_panicking = std::thread::panicking();
             let ending = async {
-                let report = if is_panicking { Some(self.remote.report().await) } else { None };
-                report.into_iter().chain(self.remove().await.err().map(|error| error.to_string())).collect()
+                let mut texts = Vec::new();
+                if is_panicking {
+                    texts.push(self.remote.report().await);
+                }
+                if let Err(error) = self.remove().await {
+                    texts.push(error.to_string());
+                }
+                texts
             };
             // The thread of a runtime must not enter another one.
             let texts = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(ending)).join());
             let texts: Vec<String> =
                 texts.unwrap_or_else(|_| vec!["the removal of a project has panicked".to_owned()]);
-            texts.into_iter().for_each(|text| self.reporter.error(&ClientError::new(text)));
+            for text in texts {
+                self.reporter.error(&ClientError::new(text));
+            }
         }
         if let Some(runtime) = self.own_runtime.take() {
             runtime.shutdown_background();

@@ -10,7 +10,6 @@ use std::time::Duration;
 use mesita_api::faults::{Fault, LinkPeer};
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Recreate};
 use mesita_project::containers::ProjectContainers;
-use mesita_project::release::service_name;
 
 use super::checkpoint::{self, RestoreScope, SaveOptions};
 use super::command::Command;
@@ -21,6 +20,7 @@ use super::faults::{self, Link, Outage};
 use super::jobs::declared_jobs;
 use super::ownership::OwnedProject;
 use super::readiness::VolumeContent;
+use super::remote::remove_containers;
 use super::service::Service;
 
 /// A compose project that runs for one test, with a name, ports, networks and volumes of its own.
@@ -159,8 +159,8 @@ impl Project {
                     scales.insert(name, service.scale);
                 }
             }
-            checkpoint::kill(remote, services.clone()).await?;
-            checkpoint::remove_containers(remote, |container| services.contains(&container.service)).await?;
+            remote.kill(services.clone()).await?;
+            remove_containers(&remote.engine, |container| services.contains(&container.service)).await?;
             remote.release(ProjectChange::Apply(deployment.scaled(&scales, Goal::Healthy))).await
         };
         remote.within(deployment.timeout, "new containers", replacing).await
@@ -197,7 +197,7 @@ impl Project {
     /// A database without a health check counts as healthy while it still creates its files. Wait for it first.
     ///
     /// # Errors
-    /// The disk is full, or a service does not become healthy again.
+    /// A job has failed, the disk is full, or a service does not become healthy again.
     pub async fn checkpoint(&self) -> Result<Checkpoint, ProjectError> {
         let Deployment { remote, timeout, reporter, .. } = &*self.deployment.0;
         let directory =
@@ -206,7 +206,7 @@ impl Project {
         let jobs = declared_jobs(&definitions.loaded.project);
         let options = SaveOptions { jobs, timeout: *timeout, reporter: &**reporter };
         Box::pin(checkpoint::save_in(remote, &directory, &options, std::future::pending())).await?;
-        let restored = TestDefinitions::clone(&definitions).for_volumes(VolumeContent::Restored)?;
+        let restored = TestDefinitions::clone(&definitions).for_volumes(VolumeContent::Restored);
         self.saved().insert(directory.clone(), Arc::new(restored));
         Ok(Checkpoint { directory })
     }
@@ -246,22 +246,16 @@ impl Project {
         deployment.set_definitions(definitions);
         let resetting = async {
             let services = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
-            let start = async |scales: &BTreeMap<String, u32>, goal| {
-                let mut apply = deployment.scaled(scales, goal);
-                // New containers get the pace of health checks that suits restored volumes.
-                for service in
-                    apply.services.iter_mut().filter(|one| !services.kept.contains(service_name(one)))
-                {
-                    service.recreate = Recreate::IfChanged;
-                }
-                remote.release(ProjectChange::Apply(apply)).await
-            };
-            if !services.prerequisites.is_empty() {
-                let mut first = services.scales.clone();
-                first.retain(|name, _| services.prerequisites.contains(name));
-                start(&first, Goal::Healthy).await?;
+            // New containers get the pace of health checks that suits restored volumes.
+            let recreate =
+                |name: &str| if services.kept.contains(name) { Recreate::Never } else { Recreate::IfChanged };
+            for (index, stage) in services.stages.iter().enumerate() {
+                let is_last = index + 1 == services.stages.len();
+                let goal = if is_last { goal } else { Goal::Healthy };
+                let apply = deployment.definitions().scaled(stage, goal, recreate);
+                remote.release(ProjectChange::Apply(apply)).await?;
             }
-            start(&services.scales, goal).await
+            Ok(())
         };
         remote.within(deployment.timeout, "the reset", resetting).await
     }

@@ -5,19 +5,17 @@
 
 use std::time::Duration;
 
+use mesita_api::marathon::HealthCheck;
+use mesita_api::task_labels::HealthSettings;
 use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::Project;
-use mesita_compose::reader::model::{Condition, HealthTest, Healthcheck, Mount, MountSource, Service};
+use mesita_compose::reader::model::{Condition, Mount, MountSource, Service};
 
 use super::command::Command;
 
 /// Time between quick checks, in milliseconds. Each check starts a process through the engine, so shorter times slow down the
 /// start that they wait for.
 pub(super) const QUICK_INTERVAL_MS: u64 = 200;
-/// The engine's default for `interval`, in milliseconds.
-const DEFAULT_INTERVAL_MS: u64 = 30_000;
-/// The engine's default for `timeout`, in milliseconds.
-const DEFAULT_TIMEOUT_MS: u64 = 30_000;
 /// The engine's default for `start_interval`, which applies within a `start_period`, in milliseconds.
 const DEFAULT_START_INTERVAL_MS: u64 = 5_000;
 /// Folders in which no server keeps data that it would seed.
@@ -31,10 +29,11 @@ pub(super) enum VolumeContent {
     Restored,
 }
 
-/// The time between the checks of a service until the first success.
+/// The time between the checks of a service until the first success. `check` is that of its app.
 pub(super) fn start_interval(
     project: &Project,
     name: &str,
+    check: &HealthCheck,
     image: &ImageFacts,
     content: VolumeContent,
 ) -> Duration {
@@ -52,21 +51,22 @@ pub(super) fn start_interval(
         return Duration::from_millis(QUICK_INTERVAL_MS);
     }
     let of_image = image.healthcheck.clone().unwrap_or_default();
-    Duration::from_millis(interval_under_compose(&own, &of_image))
+    // As in the engine, 0 means the default.
+    if own.start_period_ms.is_some_and(|ms| ms > 0) || of_image.start_period_ms.is_some() {
+        Duration::from_millis(of_image.start_interval_ms.unwrap_or(DEFAULT_START_INTERVAL_MS))
+    } else {
+        Duration::from_secs_f64(check.interval_seconds)
+    }
 }
 
-/// The health check of a service as a command with its timeout, if it has one.
-pub(super) fn check_command(service: &Service, image: &ImageFacts) -> Option<Command> {
-    let own = service.healthcheck.clone().unwrap_or_default();
-    let of_image = image.healthcheck.clone().unwrap_or_default();
-    let command = match own.test.or(of_image.test)? {
-        HealthTest::Exec(words) => Command::new(words),
-        HealthTest::Shell(line) => Command::new(["/bin/sh".to_owned(), "-c".to_owned(), line]),
-        HealthTest::Disabled => return None,
+/// The health check of an app as a command with its timeout. The checks of compose files all have a command.
+pub(super) fn check_command(check: &HealthCheck, settings: &HealthSettings) -> Option<Command> {
+    let command = if settings.argv.is_empty() {
+        Command::new(["/bin/sh", "-c", check.command.as_ref()?.value.as_str()])
+    } else {
+        Command::new(&settings.argv)
     };
-    let timeout_ms =
-        own.timeout_ms.filter(|ms| *ms > 0).or(of_image.timeout_ms).unwrap_or(DEFAULT_TIMEOUT_MS);
-    Some(command.timeout(Duration::from_millis(timeout_ms)))
+    Some(command.timeout(Duration::from_secs_f64(check.timeout_seconds)))
 }
 
 /// Whether a mount is in memory, so that each start begins without its data.
@@ -94,20 +94,29 @@ fn is_awaited(project: &Project, name: &str) -> bool {
     dependencies.any(|dependency| dependency.condition == Condition::Healthy)
 }
 
-/// In milliseconds. As in the engine, 0 means the default.
-fn interval_under_compose(own: &Healthcheck, image: &Healthcheck) -> u64 {
-    let chosen = |own: Option<u64>, image: Option<u64>| own.filter(|ms| *ms > 0).or(image);
-    if chosen(own.start_period_ms, image.start_period_ms).is_some() {
-        image.start_interval_ms.unwrap_or(DEFAULT_START_INTERVAL_MS)
-    } else {
-        chosen(own.interval_ms, image.interval_ms).unwrap_or(DEFAULT_INTERVAL_MS)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use mesita_api::task_labels::{HEALTH, health};
+    use mesita_compose::apps;
+    use mesita_compose::reader::model::{HealthTest, Healthcheck};
+
     use super::super::options::project_of;
     use super::*;
+
+    /// The health check in the app of `db`.
+    fn check_of(project: &Project, image: &ImageFacts) -> Option<(HealthCheck, HealthSettings)> {
+        let images = [("db".to_owned(), image.clone())].into();
+        let all = apps::apps(project, &images, &apps::Options::default()).unwrap().apps;
+        let mut app = all.into_iter().find(|app| app.id == "/shop/db").unwrap();
+        Some((app.health_checks.pop()?, health(&app.labels[HEALTH]).unwrap()))
+    }
+
+    /// The interval of `db`, if its image has the command of a check.
+    fn interval_of(project: &Project, image: &ImageFacts, content: VolumeContent) -> Duration {
+        let mut image = image.clone();
+        image.healthcheck.get_or_insert_default().test = Some(HealthTest::Shell("true".into()));
+        start_interval(project, "db", &check_of(project, &image).unwrap().0, &image, content)
+    }
 
     /// The intervals of `db` in milliseconds, at the first start and after a reset.
     fn intervals(db: &str, image: &ImageFacts) -> [u128; 2] {
@@ -115,7 +124,7 @@ mod tests {
             "services: {{db: {{image: a, {db}}}}}\nvolumes: {{data: {{}}, memory: {{driver_opts: {{type: tmpfs}}}}}}"
         ));
         [VolumeContent::Empty, VolumeContent::Restored]
-            .map(|content| start_interval(&project, "db", image, content).as_millis())
+            .map(|content| interval_of(&project, image, content).as_millis())
     }
 
     #[test]
@@ -147,7 +156,7 @@ mod tests {
             let project = project_of(&format!(
                 "services: {{db: {{image: a}}, web: {{image: a, depends_on: {{db: {{condition: {condition}}}}}}}}}"
             ));
-            start_interval(&project, "db", &ImageFacts::default(), VolumeContent::Empty).as_millis()
+            interval_of(&project, &ImageFacts::default(), VolumeContent::Empty).as_millis()
         };
         assert_eq!(["service_healthy", "service_started"].map(interval), [30_000, 200]);
     }
@@ -166,7 +175,8 @@ mod tests {
             ("{disable: true}", None),
         ] {
             let project = project_of(&format!("services: {{db: {{image: a, healthcheck: {check}}}}}"));
-            let command = check_command(&project.services["db"], &image);
+            let command =
+                check_of(&project, &image).and_then(|(check, settings)| check_command(&check, &settings));
             let described = command.map(|one| format!("{} {:?}", one.words.join("|"), one.timeout.unwrap()));
             assert_eq!(described.as_deref(), expected, "{check}");
         }

@@ -9,7 +9,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bollard::query_parameters::{ListNetworksOptionsBuilder, ListVolumesOptionsBuilder};
-use futures_util::future::try_join_all;
 use mesita_agent::containerizer::Leftovers;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
@@ -20,12 +19,13 @@ use mesita_docker::containerizer::{Reaper, remove_network};
 use mesita_node::reap_directories;
 use mesita_os::files::{passable_directory, private_directory, private_options, write_private};
 use mesita_os::owner::{self, Owner};
-use mesita_project::containers::{ContainerChange, ProjectContainers, engine_error};
+use mesita_project::containers::{ProjectContainers, engine_error};
 use mesita_project::generated_files::GeneratedFiles;
 use mesita_project::volumes::remove_from_engine;
 use serde::{Deserialize, Serialize};
 
 use super::error::ProjectError;
+use super::remote::remove_containers;
 use super::{ci_container, volume_archive};
 
 /// The file with the [`ProjectRecord`], in the directory of a project.
@@ -72,16 +72,18 @@ impl ProjectRecord {
         Ok(record)
     }
 
-    /// The records of all projects on the engine of this process.
-    fn all() -> Vec<Self> {
-        let entries = root().ok().and_then(|root| fs::read_dir(root).ok());
-        let read = |directory: PathBuf| {
-            let record = serde_json::from_slice(&fs::read(directory.join(RECORD_FILE)).ok()?).ok()?;
-            Some(Self { directory, ..record })
+    /// `None` while another process creates or removes the record, and for the lock file beside the directories.
+    fn read(directory: PathBuf) -> Result<Option<Self>, ProjectError> {
+        let path = directory.join(RECORD_FILE);
+        let unreadable = ProjectError::of_file(&path);
+        let text = match fs::read(&path) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            text => text.map_err(&unreadable)?,
         };
-        let engine = EngineChoice::current().address;
-        let records = entries.into_iter().flatten().flatten().filter_map(|entry| read(entry.path()));
-        records.filter(|record| record.engine == engine).collect()
+        let record = serde_json::from_slice(&text).map_err(|error| unreadable(error.into()))?;
+        Ok(Some(Self { directory, ..record }))
     }
 
     /// Holds the secrets and configs that are written for the project.
@@ -103,12 +105,44 @@ impl ProjectRecord {
     }
 }
 
+/// The records of the projects on one engine.
+#[derive(Default)]
+struct Records {
+    readable: Vec<ProjectRecord>,
+    /// An error for each other record, whose engine is unknown.
+    unreadable: Vec<ProjectError>,
+}
+
+impl Records {
+    fn of_own_engine() -> Result<Self, ProjectError> {
+        Self::read(&root()?, &EngineChoice::current().address)
+    }
+
+    fn read(root: &Path, engine: &str) -> Result<Self, ProjectError> {
+        let mut records = Self::default();
+        for entry in fs::read_dir(root).map_err(ProjectError::of_file(root))? {
+            match ProjectRecord::read(entry.map_err(ProjectError::of_file(root))?.path()) {
+                Ok(record) => records.readable.extend(record),
+                Err(error) => records.unreadable.push(error),
+            }
+        }
+        records.readable.retain(|record| record.engine == engine);
+        Ok(records)
+    }
+
+    /// Fails if a record is unreadable, because its project may use any image.
+    fn into_images(mut self) -> Result<BTreeSet<String>, ProjectError> {
+        if let Some(error) = self.unreadable.pop() {
+            return Err(error);
+        }
+        Ok(self.readable.into_iter().flat_map(|record| record.images).collect())
+    }
+}
+
 /// Removes what the engine has of a project. No cluster may run the project any more.
 async fn remove_from(engine: &ProjectContainers) -> Result<(), ProjectError> {
     let client = &engine.client;
-    let containers = engine.list().await?;
-    let removal = ContainerChange::Remove { with_volumes: true };
-    try_join_all(containers.iter().map(|container| engine.change(&container.id, removal))).await?;
+    remove_containers(engine, |_| true).await?;
     volume_archive::remove_helpers(engine).await?;
     let labelled = |label: &str| HashMap::from([("label", vec![format!("{label}={}", engine.project)])]);
     let networks = ListNetworksOptionsBuilder::new().filters(&labelled(compose_labels::PROJECT)).build();
@@ -118,7 +152,7 @@ async fn remove_from(engine: &ProjectContainers) -> Result<(), ProjectError> {
             .map_err(engine_error)?;
     remove_from_engine(&Vec::from_iter(volumes.volumes.into_iter().flatten().map(|one| one.name))).await?;
     for id in networks.into_iter().filter_map(|network| network.id) {
-        remove_network(client, &id).await.map_err(mesita_client::ClientError::new)?;
+        remove_network(client, &id).await.map_err(ProjectError::of_request)?;
     }
     // This goes last, so that the next test finds what a failure has left.
     remove_from_engine(&[ci_container::marker_name(&engine.project)]).await?;
@@ -144,28 +178,33 @@ pub(super) async fn lock_builds() -> Result<File, ProjectError> {
 }
 
 /// The number of projects that tests have.
-pub(super) fn count() -> usize {
-    ProjectRecord::all().len()
+pub(super) fn count() -> Result<usize, ProjectError> {
+    Ok(Records::of_own_engine()?.readable.len())
 }
 
 /// The built images that the projects of tests use.
-pub(super) fn used_images() -> BTreeSet<String> {
-    ProjectRecord::all().into_iter().flat_map(|record| record.images).collect()
+pub(super) fn used_images() -> Result<BTreeSet<String>, ProjectError> {
+    Records::of_own_engine()?.into_images()
 }
 
 /// Removes the projects of processes that were killed, with the temporary directories of their clusters. Returns what stays.
 pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> {
+    let may_stay = |error: ProjectError| format!("the project of a killed test may stay: {error}");
+    let records = match Records::of_own_engine() {
+        Ok(records) => records,
+        Err(error) => return vec![may_stay(error)],
+    };
+    let mut problems = Vec::from_iter(records.unreadable.into_iter().map(may_stay));
     let here = owner::place();
-    let mut problems = Vec::new();
-    for record in
-        ProjectRecord::all().iter().filter(|record| owner::look(&record.directory, &here) == Owner::Gone)
-    {
-        // Of the tests that start at the same time, one is enough.
-        let Some(_lock) =
-            File::open(record.directory.join(RECORD_FILE)).ok().filter(|file| file.try_lock().is_ok())
-        else {
+    for record in records.readable {
+        if owner::look(&record.directory, &here) != Owner::Gone {
             continue;
-        };
+        }
+        // Another test that starts at the same time may have removed the project, or may hold the lock to do so.
+        let Ok(lock) = File::open(record.directory.join(RECORD_FILE)) else { continue };
+        if lock.try_lock().is_err() {
+            continue;
+        }
         // A temporary cluster may have containers besides those of the project, such as the helpers of faults.
         let is_cluster_gone =
             !record.data_dir.exists() || !reap_directories(Some(&record.data_dir), true).is_empty();
@@ -177,10 +216,11 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
             problems.push(format!("a part of {}, whose test was killed, stays: {error}", record.name));
             continue;
         }
-        let directories = reap_directories(Some(&record.data_dir), false).into_iter();
-        problems.extend(
-            directories.filter_map(|(path, problem)| Some(format!("{} stays: {}", path.display(), problem?))),
-        );
+        for (path, problem) in reap_directories(Some(&record.data_dir), false) {
+            if let Some(problem) = problem {
+                problems.push(format!("{} stays: {problem}", path.display()));
+            }
+        }
     }
     problems.extend(remove_of_ended_containers(engine).await);
     problems
@@ -208,5 +248,27 @@ async fn remove_cluster(data_dir: &Path) -> Vec<String> {
     match Reaper::default().reap(&Leftovers::StoppedNode(data_dir.to_owned()), false).await {
         Ok(reaped) => reaped.problems,
         Err(error) => vec![error.to_string()],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_record_is_named_hides_no_other_and_keeps_all_images() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            write_private(&root.path().join(name), RECORD_FILE, text.as_bytes()).unwrap()
+        };
+        write("a", r#"{"name":"a","folder":"/","engine":"own","data_dir":"/","images":["a:1"]}"#);
+        write("b", r#"{"name":"b","folder":"/","engine":"other","data_dir":"/","images":["b:1"]}"#);
+        fs::write(root.path().join("builds.lock"), "").unwrap();
+        fs::create_dir(root.path().join("starting")).unwrap();
+        let records = || Records::read(root.path(), "own").unwrap();
+        assert_eq!(Vec::from_iter(records().into_images().unwrap()), ["a:1"]);
+        write("damaged", "{");
+        assert_eq!(records().readable.len(), 1);
+        assert!(records().into_images().unwrap_err().to_string().contains("damaged/project.json"));
     }
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, Verdict};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::services::replica_sets::ReplicaSets;
-use mesita_project::containers::ProjectContainers;
+use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer};
 
 use super::error::ProjectError;
 use super::report;
@@ -72,15 +73,25 @@ impl RemoteProject {
     /// Asks for a change, and waits until it has succeeded.
     pub(super) async fn release(&self, change: ProjectChange) -> Result<(), ProjectError> {
         let client = self.client()?;
-        self.conclude(client.verdict(client.change(&change).await?.release).await?).await
+        let release = client.change(&change).await?.release;
+        self.conclude(client.verdict(release).await?).await
     }
 
+    /// Stops services without a grace period.
+    pub(super) async fn kill(&self, services: BTreeSet<String>) -> Result<(), ProjectError> {
+        let stop = Selection { stop_timeout_seconds: Some(0), ..selection(services.clone(), Goal::Started) };
+        let client = self.client()?;
+        let release = client.change(&ProjectChange::Stop(stop)).await?.release;
+        self.engine.kill_all(|container| services.contains(&container.service)).await?;
+        self.conclude(client.verdict(release).await?).await
+    }
+
+    /// Turns each verdict but a success into an error with the report.
     pub(super) async fn conclude(&self, verdict: Verdict) -> Result<(), ProjectError> {
         let problem = match verdict {
             Verdict::Succeeded => return Ok(()),
             Verdict::Superseded => "another change of the project took the place of this one".to_owned(),
-            Verdict::Failed(failure) if failure.service.is_empty() => failure.message,
-            Verdict::Failed(failure) => format!("{}: {}", failure.service, failure.message),
+            Verdict::Failed(failure) => failure.to_string(),
         };
         Err(self.failure(problem).await)
     }
@@ -89,4 +100,16 @@ impl RemoteProject {
 /// These services, with a goal for their start.
 pub(super) fn selection(services: BTreeSet<String>, goal: Goal) -> Selection {
     Selection { services: Some(services), goal, ..Selection::default() }
+}
+
+/// Removes containers, all at once.
+pub(super) async fn remove_containers(
+    engine: &ProjectContainers,
+    is_meant: impl Fn(&ServiceContainer) -> bool,
+) -> Result<(), ProjectError> {
+    let containers = engine.list().await?;
+    let removal = ContainerChange::Remove { with_volumes: true };
+    let meant = containers.iter().filter(|container| is_meant(container));
+    try_join_all(meant.map(|container| engine.change(&container.id, removal))).await?;
+    Ok(())
 }

@@ -16,20 +16,24 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The report on a project. It says which of its parts are missing, and why.
 pub(super) async fn report(target: &Target, engine: &ProjectContainers) -> String {
-    let part = |subject: &str, lines: Result<Result<Vec<String>, ClientError>, _>| match lines {
-        Ok(Ok(lines)) => lines,
-        Ok(Err(error)) => vec![format!("  {subject} cannot be read: {error}")],
-        Err(_) => vec![format!("  {subject} did not arrive in time")],
-    };
     let (state, output) = tokio::join!(
-        tokio::time::timeout(ANSWER_TIMEOUT, state(target, &engine.project)),
-        tokio::time::timeout(ANSWER_TIMEOUT, last_lines(engine))
+        part("its state", state(target, &engine.project)),
+        part("its output", last_lines(engine))
     );
     let title = vec![format!("the project {}:", engine.project)];
-    [title, part("its state", state), part("its output", output)].concat().join("\n")
+    [title, state, output].concat().join("\n")
+}
+
+/// The lines of a part of the report, or a line that says why they are missing.
+async fn part(subject: &str, lines: impl Future<Output = Result<Vec<String>, ClientError>>) -> Vec<String> {
+    let Ok(lines) = tokio::time::timeout(ANSWER_TIMEOUT, Box::pin(lines)).await else {
+        return vec![format!("  {subject} did not arrive in time")];
+    };
+    lines.unwrap_or_else(|error| vec![format!("  {subject} cannot be read: {error}")])
 }
 
 async fn state(target: &Target, project: &str) -> Result<Vec<String>, ClientError> {
+    // A project that the cluster has not got, or has deleted, has no services.
     let status = ProjectClient::new(target, project)?.status().await?.unwrap_or_default();
     let mut lines = Vec::new();
     for (name, service) in &status.services {
@@ -64,32 +68,49 @@ async fn last_lines(engine: &ProjectContainers) -> Result<Vec<String>, ClientErr
     let mut lines = Vec::new();
     for container in engine.list().await? {
         let range = LogRange { tail: Some(REPORTED_LINES), ..LogRange::default() };
-        let written = read_log(engine, vec![container.clone()], range).await?;
-        let title = if written.is_empty() { "no output" } else { "the last lines" };
+        let log = read_log(engine, vec![container.clone()], range).await?;
+        let title = if log.unreadable.is_some() {
+            "no readable log"
+        } else if log.lines.is_empty() {
+            "no output"
+        } else {
+            "the last lines"
+        };
         let state = container.state();
-        let name = match container.is_one_off {
-            true => container.name.clone(),
-            false => format!("{}-{}", container.service, container.number),
+        let name = if container.is_one_off {
+            container.name.clone()
+        } else {
+            format!("{}-{}", container.service, container.number)
         };
         lines.push(format!("{title} of {name} ({state})"));
-        lines.extend(written.iter().map(|line| format!("  | {}", String::from_utf8_lossy(&line.text))));
+        lines.extend(log.lines.iter().map(|line| format!("  | {}", String::from_utf8_lossy(&line.text))));
     }
     Ok(lines)
 }
 
-/// A part of what containers have written, in the order of time.
+/// A part of what containers have written.
+#[derive(Default)]
+pub(super) struct Log {
+    /// In the order of time.
+    pub(super) lines: Vec<LogLine>,
+    /// Why the engine cannot read the log of a container, as with the logging driver `none`.
+    pub(super) unreadable: Option<String>,
+}
+
 pub(super) async fn read_log(
     engine: &ProjectContainers,
     containers: Vec<ServiceContainer>,
     range: LogRange,
-) -> Result<Vec<LogLine>, ClientError> {
+) -> Result<Log, ClientError> {
     let mut monitor = Monitor::read(engine, containers, range);
-    let mut lines = Vec::new();
+    let mut log = Log::default();
     while let Some((_, activity)) = monitor.next().await? {
-        if let Activity::Wrote(written) = activity {
-            lines.extend(written);
+        match activity {
+            Activity::Wrote(written) => log.lines.extend(written),
+            Activity::HasNoLog(reason) => log.unreadable = Some(reason),
+            Activity::Started(_) | Activity::Exited(_) => {}
         }
     }
-    lines.sort_by_key(|line| line.time);
-    Ok(lines)
+    log.lines.sort_by_key(|line| line.time);
+    Ok(log)
 }

@@ -130,15 +130,8 @@ impl Service {
         self.check_defined()?;
         let mut chosen = selection(self.services(), Goal::Started);
         if self.choice().number.is_some() {
-            if self
-                .deployment
-                .remote()?
-                .status()
-                .await?
-                .services
-                .get(&self.name)
-                .is_some_and(|one| one.is_stopped)
-            {
+            let status = self.deployment.remote()?.status().await?;
+            if status.services.get(&self.name).is_some_and(|one| one.is_stopped) {
                 return Err(ProjectError::Invalid(format!(
                     "{} was stopped as a whole, so start it as a whole",
                     self.name
@@ -183,12 +176,8 @@ impl Service {
         let killed = self.send("KILL").await?;
         let remote = self.deployment.remote()?;
         let noticing = async {
-            while self
-                .tasks()
-                .await?
-                .iter()
-                .any(|task| killed.contains(&task.task_id) && task.exit_code.is_none())
-            {
+            let seems_alive = |task: &TaskStatus| killed.contains(&task.task_id) && task.exit_code.is_none();
+            while self.tasks().await?.iter().any(seems_alive) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             Ok(())
@@ -201,7 +190,7 @@ impl Service {
         // A stop alone would begin with the stop signal.
         self.kill().await?;
         let remote = self.deployment.remote()?;
-        let stopping = super::checkpoint::kill(remote, self.services());
+        let stopping = remote.kill(self.services());
         remote.within(self.deployment.timeout, &format!("{self} to stop"), stopping).await
     }
 
@@ -279,9 +268,10 @@ impl Service {
     /// The containers that this handle means, whether they run or not. There is at least one, and a primary comes first.
     pub(super) async fn containers(&self) -> Result<Vec<ServiceContainer>, ProjectError> {
         let remote = self.deployment.remote()?;
-        let choice = match self.has_identities() && self.replica.is_none() {
-            true => remote.replicas().await?.choose(&self.name, None),
-            false => self.choice(),
+        let choice = if self.has_identities() && self.replica.is_none() {
+            remote.replicas().await?.choose(&self.name, None)
+        } else {
+            self.choice()
         };
         let mut containers = chosen(remote.engine.list().await?, &choice);
         containers.retain(|one| !one.is_one_off);
@@ -349,14 +339,13 @@ impl Service {
         let mut containers = self.running_containers().await?;
         let engine = &self.deployment.remote.engine;
         containers.retain(|container| (container.state() == "paused") != is_paused);
-        Ok(try_join_all(containers.iter().map(|one| engine.set_paused(&one.id, is_paused)))
-            .await
-            .map(drop)?)
+        try_join_all(containers.iter().map(|one| engine.set_paused(&one.id, is_paused))).await?;
+        Ok(())
     }
 
     fn published(&self, protocol: Protocol) -> Vec<u16> {
         let project = &self.deployment.definitions().loaded.project;
-        let first = self.services().pop_first().unwrap_or_default();
+        let Some(first) = self.services().pop_first() else { return Vec::new() };
         let ports = project.services.get(network_owner(project, &first)).map(|one| &one.networking.ports);
         ports
             .into_iter()
@@ -392,7 +381,7 @@ impl Service {
                 if self.has_identities() && self.replica.is_none() && owner == first {
                     return Ok(Some(Upstream::Replicas(self.name.clone())));
                 }
-                let number = self.choice().number.filter(|_| owner == first).unwrap_or(1);
+                let number = if owner == first { self.choice().number.unwrap_or(1) } else { 1 };
                 return Ok(Some(Upstream::Container(format!("{}-{owner}-{number}", project.name))));
             }
             _ => format!(

@@ -28,6 +28,7 @@ use super::remote::RemoteProject;
 /// Characters of the original name that the name of a test's project keeps. Names of containers must fit into a DNS label.
 const MAX_NAME_CHARACTERS: usize = 24;
 /// What agents say if the engine cannot create another network. By default it has addresses for about thirty.
+/// A status update of Mesos has no reason for this case, so only its message tells it.
 const NO_ADDRESSES: &str = "has no address range left";
 /// The longest pause before a project asks for its networks again, in milliseconds.
 const MAX_NETWORK_PAUSE_MS: u64 = 2_000;
@@ -57,7 +58,9 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
     let project = &loaded.project;
     let remote = RemoteProject::connect(&cluster.target, &project.name).await?;
     let problems = Box::pin(record::remove_abandoned(&remote.engine)).await;
-    warnings.iter().chain(&problems).for_each(|warning| reporter.warning(warning));
+    for warning in warnings.iter().chain(&problems) {
+        reporter.warning(warning);
+    }
     // Podman cannot choose from a range. Without one, containers get ports of their agents.
     let ports =
         if is_podman().await.map_err(ProjectError::of_request)? { None } else { PortRange::reserve() };
@@ -82,7 +85,7 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
         let address = gateway.unwrap_or(Ipv4Addr::LOCALHOST);
         let ports = ownership.ports.as_ref().map(|range| PublishedPorts { address, range: range.ports() });
         let definitions = TestDefinitions::new(loaded, options, ports, reporter).await?;
-        let deploying = deploy(&ownership, &remote, &definitions.apply);
+        let deploying = deploy(&ownership, &remote, definitions.start_request());
         remote.within(timeout, "the project to be healthy", deploying).await?;
         let deployment = Deployment {
             remote: remote.clone(),
@@ -121,11 +124,11 @@ fn read(options: &ProjectOptions) -> Result<(Loaded, ImageBuilds, Vec<String>), 
 }
 
 /// Applies the request. While other tests hold all addresses of the engine, it waits for them.
-async fn deploy(ownership: &OwnedProject, remote: &RemoteProject, apply: &Apply) -> Result<(), ProjectError> {
+async fn deploy(ownership: &OwnedProject, remote: &RemoteProject, apply: Apply) -> Result<(), ProjectError> {
     loop {
         match remote.release(ProjectChange::Apply(apply.clone())).await {
             Err(ProjectError::Failed { problem, .. })
-                if problem.contains(NO_ADDRESSES) && record::count() > 1 =>
+                if problem.contains(NO_ADDRESSES) && record::count()? > 1 =>
             {
                 // Projects that each held some of their networks would wait for each other.
                 ownership.delete().await?;

@@ -31,18 +31,20 @@ pub(super) async fn warnings(
             if rw == Some(false) || destination == SANDBOX_PATH {
                 continue;
             }
-            match (name, source.filter(|path| !path.is_empty())) {
-                (Some(name), _) if saved.iter().any(|volume| volume.name == name) => {}
-                (Some(name), _) => {
-                    let volume = engine.client.inspect_volume(&name).await.map_err(engine_error)?;
-                    let is_in_memory = volume.options.get("type").is_some_and(|kind| kind == "tmpfs");
-                    let list = if is_in_memory { &mut in_memory } else { &mut elsewhere };
-                    list.insert(format!("the volume {name}"));
+            if let Some(name) = name {
+                if saved.iter().any(|volume| volume.name == name) {
+                    continue;
                 }
-                (None, Some(path)) => {
-                    elsewhere.insert(path);
-                }
-                (None, None) => memory_folders.push(destination),
+                let volume = engine.client.inspect_volume(&name).await.map_err(engine_error)?;
+                let is_in_memory = volume.options.get("type").is_some_and(|kind| kind == "tmpfs");
+                let list = if is_in_memory { &mut in_memory } else { &mut elsewhere };
+                list.insert(format!("the volume {name}"));
+            } else if let Some(host_path) = source
+                && !host_path.is_empty()
+            {
+                elsewhere.insert(host_path);
+            } else {
+                memory_folders.push(destination);
             }
         }
         memory_folders.retain(|path| !SCRATCH_FOLDERS.contains(&path.as_str()));

@@ -73,7 +73,9 @@ pub(super) async fn save(
         }
         file.flush().await.map_err(&unwritable)
     };
-    copying.await.and(remove_helpers(engine).await)
+    let copied = copying.await;
+    let removed = remove_helpers(engine).await;
+    copied.and(removed)
 }
 
 /// Replaces the data volumes of a project by those in a file. No container may use them.
@@ -108,7 +110,8 @@ pub(super) async fn restore(
     let helper = engine.enter(&create_helper(engine, volumes, image).await?);
     let archive = whole_archive(read_archive(file, CHUNK_BYTES));
     let written = helper.write_files("/", archive).await.map_err(ProjectError::of_request);
-    written.and(remove_helpers(engine).await)
+    let removed = remove_helpers(engine).await;
+    written.and(removed)
 }
 
 async fn create_helper(
@@ -143,7 +146,10 @@ pub(super) async fn remove_helpers(engine: &ProjectContainers) -> Result<(), Pro
     let filters = HashMap::from([("label", vec![format!("{HELPER_LABEL}={}", engine.project)])]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
     for helper in engine.client.read_containers(Some(options)).await.map_err(engine_error)? {
-        engine.change(&helper.id.unwrap_or_default(), ContainerChange::Remove { with_volumes: true }).await?;
+        let id = helper
+            .id
+            .ok_or_else(|| ProjectError::of_request("the engine lists a container without an id"))?;
+        engine.change(&id, ContainerChange::Remove { with_volumes: true }).await?;
     }
     Ok(())
 }

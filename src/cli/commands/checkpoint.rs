@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Result};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_testkit::checkpoint::{self, SaveOptions};
-use mesita_testkit::declared_jobs;
+use mesita_testkit::jobs_in_files;
 use serde_json::json;
 
 use super::fault::meant_project;
@@ -52,17 +52,26 @@ pub(crate) async fn run(command: CheckpointCommand, global: &Global, target: &Ta
             .hint("run this command in the folder of the project, or name the project with -p")
     })?;
     let directory = checkpoint::directory_of(&project).await?;
-    let names = checkpoint::names(&directory);
-    let existing = |name: &String| match names.contains(name) {
-        true => Ok(checkpoint::named(&directory, name)?),
-        false => Err(ClientError::not_found(format!("{project} has no checkpoint {name:?}"))
-            .hint("`mesita checkpoint ls` lists them, and `mesita checkpoint save` makes one")),
+    let names = checkpoint::names(&directory)?;
+    let existing = |name: &String| {
+        if !names.contains(name) {
+            return Err(ClientError::not_found(format!("{project} has no checkpoint {name:?}"))
+                .hint("`mesita checkpoint ls` lists them, and `mesita checkpoint save` makes one"));
+        }
+        Ok(checkpoint::named(&directory, name)?)
     };
     let (verb, name) = match command {
         CheckpointCommand::Ls => return Ok(report(names.clone(), names)),
         CheckpointCommand::Save(Operation { name, timeout }) => {
             let path = checkpoint::named(&directory, &name)?;
-            let options = SaveOptions { jobs: jobs_of(&project), timeout, reporter: &global.printer() };
+            let reporter: &dyn Reporter = &global.printer();
+            let jobs = jobs_in_files(&project, &folder::request()?).unwrap_or_else(|error| {
+                reporter.warning(&format!(
+                    "the checkpoint cannot wait for jobs, and interrupts those that run: {error}"
+                ));
+                BTreeSet::new()
+            });
+            let options = SaveOptions { jobs, timeout, reporter };
             let mut interrupt = Interrupt::install()?;
             Box::pin(checkpoint::save(target, &project, &path, &options, interrupt.wait())).await?;
             ("saved", name)
@@ -90,14 +99,6 @@ pub(crate) async fn run(command: CheckpointCommand, global: &Global, target: &Ta
         }
     };
     Ok(report(vec![format!("{verb} the checkpoint {name} of {project}")], vec![name]))
-}
-
-/// The jobs in the compose files of this folder. The cluster also has projects of other folders, whose files are not known here.
-fn jobs_of(project: &str) -> BTreeSet<String> {
-    match folder::request().and_then(|request| folder::load(&request)) {
-        Ok(loaded) if loaded.project.name == project => declared_jobs(&loaded.project),
-        _ => BTreeSet::new(),
-    }
 }
 
 fn report(lines: Vec<String>, names: Vec<String>) -> Report {

@@ -174,6 +174,7 @@ async fn carry_out(command: RunningCommand, global: &Global, target: &Target) ->
     let project = meant_project(target, global, &deployed);
     let (link, effect) = match command {
         RunningCommand::Ls => {
+            // The list has all faults of the cluster. The project only shortens the names in it.
             let project = project.ok().flatten();
             return Ok(list(&active, &client.agents().await?, &deployed, project.as_deref()));
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::ExploreOptions;
 use super::core::judge::{
-    Observation, control_length, damaged_services, fail_alike, has_recovered, is_working,
+    Observation, Repair, control_length, fail_alike, has_recovered, is_working, needed_repair,
 };
 use super::core::run::Run;
 use super::core::trial::{Effect, Trial};
@@ -21,6 +21,7 @@ use crate::{Checkpoint, ProjectError};
 /// Pause before a failed command or invariant gets another try after the heal.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// Runs trials in one copy of the project.
 pub(super) struct TrialRunner<'a> {
     pub(super) stack: Stack,
     pub(super) options: &'a ExploreOptions,
@@ -31,14 +32,17 @@ pub(super) struct TrialRunner<'a> {
 }
 
 /// What is known about the project between two runs.
-#[derive(Default)]
 enum ProjectState {
     /// This run of the command has shown that it works.
     Working(Box<Run>),
-    /// The command fails, probably for what these services have in their containers.
-    Damaged(BTreeSet<String>),
-    #[default]
-    NeedsReset,
+    Needs(Repair),
+}
+
+/// Whether requests that mesita has sent by itself have written to the project.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnRequests {
+    ReadOnly,
+    ChangedData,
 }
 
 /// What an observation runs.
@@ -57,38 +61,42 @@ impl<'a> TrialRunner<'a> {
         last_run: Option<Run>,
         options: &'a ExploreOptions,
     ) -> Self {
-        let state = last_run.map_or(ProjectState::NeedsReset, |run| ProjectState::Working(Box::new(run)));
+        let state =
+            last_run.map_or(ProjectState::Needs(Repair::Reset), |run| ProjectState::Working(Box::new(run)));
         Self { stack, checkpoint, options, state, has_had_fault: false }
     }
 
     /// Has the next attempt begin with a reset.
     pub(super) fn require_reset(&mut self) {
-        self.state = ProjectState::NeedsReset;
+        self.state = ProjectState::Needs(Repair::Reset);
     }
 
-    /// Brings the project into a state in which the command passes. Returns the last run on the present data, unless that is
-    /// the data of the checkpoint.
-    pub(super) async fn prepare(&mut self, needs_checkpoint: bool) -> Result<Option<Run>, ProjectError> {
-        let mut earlier = match std::mem::take(&mut self.state) {
-            _ if needs_checkpoint => None,
+    /// Returns to the checkpoint.
+    pub(super) async fn reset(&mut self) -> Result<(), ProjectError> {
+        // The caller is about to use the data.
+        self.require_reset();
+        self.stack.reset(&self.checkpoint).await?;
+        self.has_had_fault = false;
+        self.stack.empty_trial_folder()
+    }
+
+    /// Brings the project into a state in which the command passes. Returns the last run on the present data.
+    async fn ensure_working(&mut self) -> Result<Run, ProjectError> {
+        let earlier = match std::mem::replace(&mut self.state, ProjectState::Needs(Repair::Reset)) {
             ProjectState::Working(run) => Some(*run),
-            ProjectState::Damaged(services) => self.repair(&services).await?,
-            ProjectState::NeedsReset => None,
+            ProjectState::Needs(Repair::NewContainers(services)) => self.repair(&services).await?,
+            ProjectState::Needs(Repair::Reset) => None,
         };
-        if earlier.is_none() {
-            self.stack.reset(&self.checkpoint).await?;
-            self.has_had_fault = false;
+        if let Some(run) = earlier {
+            return Ok(run);
         }
-        if earlier.is_none() && !needs_checkpoint {
-            let run = self.retry(&self.options.command, self.stack.command_limit()).await?;
-            if !run.has_passed() {
-                let problem = format!("the command fails after a reset, without a fault\n{}", run.output);
-                return Err(ProjectError::Failed { problem, report: self.stack.project.report().await });
-            }
-            earlier = Some(run);
+        self.reset().await?;
+        let run = self.retry(&self.options.command, self.stack.command_limit()).await?;
+        if !run.has_passed() {
+            let problem = format!("the command fails after a reset, without a fault\n{}", run.output);
+            return Err(ProjectError::Failed { problem, report: self.stack.project.report().await });
         }
-        self.stack.empty_trial_folder()?;
-        Ok(earlier)
+        Ok(run)
     }
 
     /// Gives services new containers. Returns a run of the command, if that and the invariant then pass.
@@ -106,29 +114,35 @@ impl<'a> TrialRunner<'a> {
         let run = run(&self.stack, &self.options.command, RunMode::Plain, self.stack.command_limit()).await?;
         let is_sound =
             is_working(&self.stack.baseline, &run) && self.stack.invariant_holds(self.options).await?;
-        Ok(Some(run).filter(|_| is_sound))
+        if is_sound { Ok(Some(run)) } else { Ok(None) }
     }
 
-    /// Runs the command or the load, and then sees whether the project has recovered. Returns whether an earlier fault had been in
-    /// effect since the last reset.
+    /// Runs the command or the load, and then sees whether the project has recovered. After an error,
+    /// `seen` keeps what happened until then.
     pub(super) async fn observe(
         &mut self,
         trial: &Trial,
         attempt: Attempt<'_>,
         seen: &mut Observation,
-    ) -> Result<bool, ProjectError> {
-        let earlier = Box::pin(self.prepare(trial.needs_checkpoint(&self.stack.baseline))).await?;
-        let follows_other_fault = self.has_had_fault;
+    ) -> Result<(), ProjectError> {
+        let mut earlier = None;
+        if trial.needs_checkpoint(&self.stack.baseline) {
+            Box::pin(self.reset()).await?;
+        } else {
+            earlier = Some(Box::pin(self.ensure_working()).await?);
+            self.stack.empty_trial_folder()?;
+        }
+        seen.follows_other_fault = self.has_had_fault;
         let mut tasks = self.stack.running_tasks().await?;
         tasks.retain(|_, service| self.stack.baseline.services.contains(service));
         if let Attempt::WithFault = attempt {
             self.has_had_fault = true;
             tasks.retain(|_, service| trial.services != [&**service]);
         }
-        let has_sound_data = Box::pin(self.exercise(trial, attempt, earlier.as_ref(), seen)).await?;
+        let own_requests = Box::pin(self.exercise(trial, attempt, earlier.as_ref(), seen)).await?;
         let stack = &self.stack;
         seen.unhealthy = stack.health_problem().await?;
-        if seen.unhealthy.is_none() && has_sound_data {
+        if seen.unhealthy.is_none() && own_requests == OwnRequests::ReadOnly {
             let has_restarted = trial.effect == Effect::Crash || !stack.lost_tasks(&tasks).await?.is_empty();
             if has_restarted {
                 stack.wait_for_ports().await;
@@ -136,25 +150,30 @@ impl<'a> TrialRunner<'a> {
             self.state = Box::pin(self.check_recovery(trial, seen)).await?;
         }
         seen.crashed = self.stack.lost_tasks(&tasks).await?;
-        Ok(follows_other_fault)
+        Ok(())
     }
 
-    /// Fills in `seen.run`. Returns false if mesita's own requests have changed the data.
+    /// Runs the command or the load, and fills in `seen.run`.
     async fn exercise(
         &self,
         trial: &Trial,
         attempt: Attempt<'_>,
         earlier: Option<&Run>,
         seen: &mut Observation,
-    ) -> Result<bool, ProjectError> {
+    ) -> Result<OwnRequests, ProjectError> {
         let stack = &self.stack;
-        if let (Some(_), Some(earlier)) = (&trial.load, earlier) {
-            let Some(load) = Load::prepare(stack, trial, earlier).await else { return Ok(true) };
+        if trial.load.is_some()
+            && let Some(earlier) = earlier
+        {
+            let Some(load) = Load::prepare(stack, trial, earlier).await else {
+                seen.run = Run { lacks_load: true, began: stack.now(), ..Run::default() };
+                return Ok(OwnRequests::ReadOnly);
+            };
             seen.run = match attempt {
                 Attempt::WithFault => load.run_under_fault(trial).await?,
                 Attempt::Control(_) => load.run_alone().await,
             };
-            return Ok(load.is_safe());
+            return Ok(if load.is_safe() { OwnRequests::ReadOnly } else { OwnRequests::ChangedData });
         }
         let replays: Vec<_>;
         let mode = match attempt {
@@ -166,7 +185,7 @@ impl<'a> TrialRunner<'a> {
             }
         };
         seen.run = run(stack, &self.options.command, mode, stack.command_limit()).await?;
-        Ok(true)
+        Ok(OwnRequests::ReadOnly)
     }
 
     /// Runs the invariant and the command after the heal.
@@ -181,7 +200,9 @@ impl<'a> TrialRunner<'a> {
         let invariant_limit = stack.limit_for(baseline.invariant_time);
         let began = stack.now();
         // This comes first, because another run of the command could mend the data.
-        if let (Some(invariant), None) = (&self.options.invariant, &trial.load) {
+        if let Some(invariant) = &self.options.invariant
+            && trial.load.is_none()
+        {
             seen.invariant = Some(self.retry(invariant, invariant_limit).await?);
             stack.empty_trial_folder()?;
         }
@@ -206,20 +227,15 @@ impl<'a> TrialRunner<'a> {
             seen.unhealthy = stack.health_problem().await?;
         }
         let rerun = seen.rerun.insert(rerun);
-        if baseline.needs_checkpoint || seen.unhealthy.is_some() {
-            return Ok(ProjectState::NeedsReset);
+        if seen.unhealthy.is_some() {
+            return Ok(ProjectState::Needs(Repair::Reset));
         }
-        if !is_working(baseline, rerun) {
-            let services = damaged_services(baseline, trial, rerun);
-            return Ok(if services.is_empty() {
-                ProjectState::NeedsReset
-            } else {
-                ProjectState::Damaged(services)
-            });
+        if let Some(repair) = needed_repair(baseline, trial, rerun) {
+            return Ok(ProjectState::Needs(repair));
         }
         let has_broken_invariant = seen.invariant.as_ref().is_some_and(|run| !run.has_passed());
         if has_broken_invariant && !stack.invariant_holds(self.options).await? {
-            return Ok(ProjectState::NeedsReset);
+            return Ok(ProjectState::Needs(Repair::Reset));
         }
         Ok(ProjectState::Working(Box::new(rerun.clone())))
     }

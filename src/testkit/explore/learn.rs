@@ -1,6 +1,5 @@
 //! Learns what is usual for a project, from runs without a fault.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -30,7 +29,9 @@ impl Stack {
         reporter: &dyn Reporter,
     ) -> Result<Checkpoint, ProjectError> {
         // Without a health check, a service counts as started before it listens.
-        let limit = |port: &ObservedPort| port.declared.map_or(options.patience, |_| self.recovery_limit());
+        let limit = |port: &ObservedPort| {
+            if port.declared.is_some() { self.recovery_limit() } else { options.patience }
+        };
         self.listens = join_all(self.ports.iter().map(|port| port.wait_listening(limit(port)))).await;
         for (port, _) in self.ports.iter().zip(&self.listens).filter(|(_, listens)| !**listens) {
             reporter
@@ -107,15 +108,14 @@ impl Stack {
         self.empty_trial_folder()?;
         let run =
             run(self, &options.command, RunMode::Plain, self.generous_limit(baseline.command_time)).await?;
-        let served = BTreeSet::from_iter(run.exchanges.iter().map(|one| &one.service));
-        if !run.has_passed() || baseline.routes.iter().any(|route| !served.contains(&route.service)) {
+        if !baseline.is_reproduced_by(&run) {
             return Err(ProjectError::Request(format!(
                 "the command does not test a second copy of the project; with --jobs, it must take each address from its arguments \
                  or from a variable such as MESITA_SERVICE_WEB_8000\n{}",
                 run.output
             )));
         }
-        Ok(Some(run).filter(|_| !baseline.needs_checkpoint))
+        if baseline.needs_checkpoint { Ok(None) } else { Ok(Some(run)) }
     }
 
     /// The limit for a run whose failure would slow down or end the whole exploration.
@@ -163,9 +163,10 @@ impl Stack {
         let mut has_replayed = false;
         for index in 0..self.baseline.routes.len() {
             let route = &self.baseline.routes[index];
-            let request =
-                self.baseline.recorded(route, earlier).filter(|_| route.is_safe && route.is_reliable);
-            let Some(request) = request else { continue };
+            if !route.is_safe || !route.is_reliable {
+                continue;
+            }
+            let Some(request) = self.baseline.recorded(route, earlier) else { continue };
             has_replayed = true;
             // A request that changes something in spite of its method rarely succeeds twice.
             let twice = [replay(self, request).await, replay(self, request).await];
@@ -180,6 +181,7 @@ impl Stack {
             route.is_replayable = false;
         }
         self.reset(checkpoint).await?;
+        // The first run only leaves used data for the second.
         self.run_with_invariant(options).await?;
         self.run_with_invariant(options).await
     }
@@ -191,7 +193,7 @@ impl Stack {
         let last_run = run(self, &options.command, RunMode::Plain, limit).await?;
         self.baseline.is_repeatable = last_run.has_passed();
         let is_sound = last_run.has_passed() && self.invariant_holds(options).await?;
-        Ok(Some(last_run).filter(|_| is_sound))
+        if is_sound { Ok(Some(last_run)) } else { Ok(None) }
     }
 
     /// Whether the invariant passes at its first try, if there is one.

@@ -29,7 +29,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
 use mesita_client::Reporter;
@@ -87,7 +87,10 @@ pub struct ExploreOptions {
 pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<Exploration, ProjectError> {
     let clock = SystemClock::new();
     let reporter = &*cluster.reporter;
-    let accepted = options.accepted.as_deref().map(read_accepted).transpose()?.unwrap_or_default();
+    let accepted = match &options.accepted {
+        Some(path) => read_accepted(path)?,
+        None => BTreeSet::new(),
+    };
     let files = without_test_service(ProjectOptions::of_command_line()?, &options.command)?;
     let original = files.load()?.project;
     if let Some(folder) = &options.report {
@@ -118,7 +121,12 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
         found: RefCell::new(found),
     };
     try_join_all(runners.iter_mut().map(|runner| Box::pin(schedule.work(runner)))).await?;
-    try_join_all(runners.into_iter().map(|runner| Box::pin(remove(runner.stack)))).await?;
+    // The findings hold, whatever stays behind.
+    for removed in join_all(runners.into_iter().map(|runner| Box::pin(remove(runner.stack)))).await {
+        if let Err(error) = removed {
+            reporter.warning(&format!("a part of the copy of {} stays: {error}", original.name));
+        }
+    }
     Ok(schedule.found.into_inner())
 }
 
@@ -136,7 +144,7 @@ async fn start_copies<'a>(
             reporter.note(&format!("starting copy {number} of {}", options.jobs));
         }
         let project = Box::pin(crate::up(cluster, files.clone())).await?;
-        let ports = ObservedPort::open_all(&project, original).await.map_err(ProjectError::of_request)?;
+        let ports = ObservedPort::open_all(&project, original).await?;
         let mut stack = Stack::new(cluster, project, ports, original, options.patience);
         let checkpoint = Box::pin(stack.set_up(options, reporter)).await?;
         let last_run = match runners.first() {

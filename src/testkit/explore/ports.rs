@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::core::http::{SWITCHING_PROTOCOLS, StatusReader, request_line};
 use super::core::run::Recording;
-use crate::Project;
+use crate::{Project, ProjectError, if_published};
 
 /// Bytes that are passed on at once.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -58,10 +58,10 @@ impl ObservedPort {
     pub(super) async fn open_all(
         project: &Project,
         original: &mesita_compose::reader::Project,
-    ) -> io::Result<Vec<Self>> {
+    ) -> Result<Vec<Self>, ProjectError> {
         let mut all = Vec::new();
         for service in project.services().into_iter().chain(project.replica_sets()) {
-            let first = service.services().pop_first().unwrap_or_default();
+            let Some(first) = service.services().pop_first() else { continue };
             let Some(defined) = original.services.get(&first) else { continue };
             // The fixed ports of replicas lead to the primary, so they belong to the service as a whole.
             let is_single_replica = defined.replica.is_some() && first == service.name();
@@ -73,9 +73,10 @@ impl ObservedPort {
                 .iter()
                 .map(|port| (port.container_port, port.protocol, HostPort::Any));
             for (container_port, protocol, host_port) in published.chain(exposed) {
-                let (Protocol::Tcp, Ok(upstream)) = (protocol, service.address(container_port)) else {
+                if protocol != Protocol::Tcp {
                     continue;
-                };
+                }
+                let Some(upstream) = if_published(service.address(container_port))? else { continue };
                 // A service in the network of the host needs that port itself.
                 let declared = if let HostPort::Fixed(port) = host_port
                     && port != upstream.port()
@@ -87,9 +88,9 @@ impl ObservedPort {
                 };
                 let choices =
                     [declared.unwrap_or(0), 0].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-                let listener = TcpListener::bind(&choices[..]).await?;
+                let listener = TcpListener::bind(&choices[..]).await.map_err(ProjectError::of_request)?;
                 let service = service.name().to_owned();
-                let address = listener.local_addr()?;
+                let address = listener.local_addr().map_err(ProjectError::of_request)?;
                 all.push(Self { service, container_port, declared, address, listener, upstream });
             }
         }
@@ -146,7 +147,9 @@ impl ObservedPort {
             let mut chunk = vec![0; CHUNK_BYTES];
             while let Ok(length @ 1..) = from_client.read(&mut chunk).await {
                 let bytes = &chunk[..length];
-                if let (None, Some((method, target))) = (open_request.get(), request_line(bytes)) {
+                if open_request.get().is_none()
+                    && let Some((method, target)) = request_line(bytes)
+                {
                     let _reporting = reporting.lock().await;
                     open_request.set(Some(observer.on_request(&self.service, method, target).await));
                     recorded.replace(Some(Vec::new()));
@@ -170,9 +173,10 @@ impl ObservedPort {
                 if std::mem::take(&mut is_first) && bytes.is_empty() {
                     observer.on_refusal();
                 }
-                let status = open_request.get().and_then(|_| reader.push(bytes));
+                let status = if open_request.get().is_some() { reader.push(bytes) } else { None };
                 if status == Some(SWITCHING_PROTOCOLS) {
                     speaks_http.set(false);
+                    recorded.replace(None);
                 }
                 if !speaks_http.get() && !bytes.is_empty() {
                     observer.on_unreadable(self, Sender::Service);
@@ -180,10 +184,8 @@ impl ObservedPort {
                 if (status.is_some() || bytes.is_empty())
                     && let Some(request) = open_request.take()
                 {
-                    let recording = recorded
-                        .take()
-                        .filter(|_| speaks_http.get())
-                        .map(|bytes| Recording { port: self.address.port(), bytes });
+                    let recording =
+                        recorded.take().map(|bytes| Recording { port: self.address.port(), bytes });
                     observer.on_answer(request, status, recording).await;
                 }
                 if read? == 0 {

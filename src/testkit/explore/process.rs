@@ -45,8 +45,10 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Usually all processes of the group have ended.
-        let _ = self.group.map(|group| killpg(group, Signal::SIGKILL));
+        if let Some(group) = self.group {
+            // This fails if all processes of the group have ended, as they usually have.
+            let _ = killpg(group, Signal::SIGKILL);
+        }
     }
 }
 

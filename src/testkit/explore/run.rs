@@ -132,6 +132,7 @@ impl<'a> Recorder<'a> {
         let accepted = stream::repeat(()).then(|()| port.listener.accept());
         let passing = accepted.try_for_each_concurrent(None, |(mut near, _)| async move {
             self.run.borrow_mut().used_ports.insert(port.address.port());
+            self.run.borrow_mut().reached.insert((port.service.clone(), port.container_port));
             self.run.borrow_mut().last_sent = self.stack.now();
             // The client gets the error as a reset.
             Box::pin(port.pass(&mut near, self)).await.or_else(|_| near.set_zero_linger())
@@ -141,11 +142,9 @@ impl<'a> Recorder<'a> {
 
     async fn await_exit(&self, process: &mut Process) -> std::io::Result<Infallible> {
         let code = process.wait().await?;
-        self.run.replace_with(|run| Run {
-            code: Some(code),
-            took: self.stack.now().since(run.began),
-            ..std::mem::take(run)
-        });
+        let began = self.run.borrow().began;
+        self.run.borrow_mut().code = Some(code);
+        self.run.borrow_mut().took = self.stack.now().since(began);
         pending().await
     }
 
@@ -168,7 +167,8 @@ impl<'a> Recorder<'a> {
 
     /// Returns whether the fault has hit something. A crash always has.
     async fn note_hit(&self) -> Result<bool, ProjectError> {
-        if let (Some(fault), None) = (self.fault.get(), self.first_hit.get())
+        if let Some(fault) = self.fault.get()
+            && self.first_hit.get().is_none()
             && fault.packets().await? != Some(0)
         {
             self.first_hit.set(Some(self.stack.now()));
@@ -235,7 +235,9 @@ impl<'a> Recorder<'a> {
             self.run.borrow_mut().overdue = Some(overdue);
         }
         // A later start follows a trial that has had the replays.
-        if let (Some(earlier), None) = (earlier, &trial.at) {
+        if let Some(earlier) = earlier
+            && trial.at.is_none()
+        {
             let requests = {
                 let run = self.run.borrow();
                 let requested = Vec::from_iter(run.exchanges.iter().filter(|one| one.began >= fault.since));
@@ -276,9 +278,9 @@ impl<'a> Recorder<'a> {
 
     /// Waits until a worker whose link hangs goes on, or its health check fails, or it has been silent for too long.
     async fn is_stuck_and_healthy(&self, worker: &String) -> Result<bool, ProjectError> {
-        let (Some(hit), Some(check)) = (self.first_hit.get(), self.stack.project.health_check(worker)) else {
-            return Ok(false);
-        };
+        let Some(hit) = self.first_hit.get() else { return Ok(false) };
+        // The finding is about a check that misleads, so a worker without a check cannot have it.
+        let Some(check) = self.stack.project.health_check(worker) else { return Ok(false) };
         let progress = |run: &Run| {
             let last_sent = self.traffic.borrow().last_use(|link| link.contains(worker)).unwrap_or_default();
             worker_progress(&self.stack.baseline, worker, run, hit, last_sent, self.stack.now())

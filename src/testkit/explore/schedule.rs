@@ -43,7 +43,9 @@ impl Schedule<'_> {
             let (mut result, run) = Box::pin(runner.run(&trial, &self.found)).await;
             self.running.borrow_mut().retain(|other| *other != trial);
             let baseline = &runner.stack.baseline;
-            if let (None, Some(run)) = (&self.options.only, run) {
+            if let Some(run) = run
+                && self.options.only.is_none()
+            {
                 self.plan.borrow_mut().follow_up(baseline, &trial, &run, self.options.invariant.is_some());
             }
             for finding in &mut result.findings {

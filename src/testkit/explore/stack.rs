@@ -9,7 +9,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
 use tokio::process::Command;
 
-use super::core::baseline::Baseline;
+use super::core::baseline::{Baseline, ReplicaAccess};
 use super::core::command_line::replace_port;
 use super::ports::ObservedPort;
 use crate::health::is_running;
@@ -45,7 +45,8 @@ impl Stack {
         baseline.patience = patience;
         for (name, service) in &original.services {
             if let Some(replica) = &service.replica {
-                baseline.replicas.insert(name.clone(), replica.has_primary);
+                let access = if replica.has_primary { ReplicaAccess::Proxied } else { ReplicaAccess::Direct };
+                baseline.replicas.insert(name.clone(), access);
                 baseline.replica_sets.insert(replica.service.clone());
             }
         }
@@ -80,8 +81,10 @@ impl Stack {
     /// Empties the folder that the commands of a trial share.
     pub(super) fn empty_trial_folder(&self) -> Result<(), ProjectError> {
         let folder = self.trial_folder();
-        let emptied = if folder.exists() { std::fs::remove_dir_all(&folder) } else { Ok(()) };
-        emptied.and_then(|()| std::fs::create_dir(&folder)).map_err(ProjectError::of_file(&folder))
+        if folder.exists() {
+            std::fs::remove_dir_all(&folder).map_err(ProjectError::of_file(&folder))?;
+        }
+        std::fs::create_dir(&folder).map_err(ProjectError::of_file(&folder))
     }
 
     /// If a service does not listen in time, the command will show that.

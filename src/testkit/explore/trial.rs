@@ -8,7 +8,8 @@ use mesita_project::containers::LogRange;
 
 use super::attempt::{Attempt, TrialRunner};
 use super::core::judge::{
-    Finding, FindingKind, Observation, Validity, is_slowed, judge, transient_failure, validity,
+    Finding, FindingKind, Observation, Validity, is_slowed, judge, objection_of_control, transient_failure,
+    validity,
 };
 use super::core::results::{Exploration, TrialResult, first_line};
 use super::core::run::Run;
@@ -62,13 +63,14 @@ impl TrialRunner<'_> {
                 result.unconfirmed.push(finding);
             }
         }
-        let mut timeline = Timeline::new(&self.stack.baseline, trial, &first);
-        let is_new = !result.findings.is_empty() || !result.unconfirmed.is_empty();
-        let logged = if is_new { self.add_logs(&mut timeline).await } else { Ok(()) };
-        if is_new {
+        let mut logged = Ok(());
+        if !result.findings.is_empty() || !result.unconfirmed.is_empty() {
+            let mut timeline = Timeline::new(&self.stack.baseline, trial, &first);
+            logged = self.add_logs(&mut timeline).await;
             result.timeline = timeline.into_entries();
         }
-        observed.and(logged)?;
+        observed?;
+        logged?;
 
         self.probe_possible_links(result).await?;
         let is_suspect = !result.unconfirmed.is_empty();
@@ -77,7 +79,7 @@ impl TrialRunner<'_> {
         }
         result.notes.extend(transient_failure(&self.stack.baseline, &first));
         result.validity = match validity(&self.stack.baseline, trial, &first.run) {
-            Validity::HitNothing => Validity::HitNothing,
+            without_effect @ (Validity::HitNothing | Validity::NoLoad) => without_effect,
             _ if !result.findings.is_empty() || !result.repeated.is_empty() => Validity::Valid,
             Validity::Valid if is_suspect => Validity::Inconclusive,
             other => other,
@@ -86,9 +88,9 @@ impl TrialRunner<'_> {
     }
 
     async fn first_attempt(&mut self, trial: &Trial, seen: &mut Observation) -> Result<(), ProjectError> {
-        let follows_other_fault = self.observe(trial, Attempt::WithFault, seen).await?;
+        self.observe(trial, Attempt::WithFault, seen).await?;
         // An earlier trial may have ended the work that uses this link, without an effect on the command.
-        if follows_other_fault && trial.at.is_none() && seen.run.packets == Some(0) {
+        if seen.follows_other_fault && trial.at.is_none() && seen.run.packets == Some(0) {
             self.require_reset();
             *seen = Observation::default();
             self.observe(trial, Attempt::WithFault, seen).await?;
@@ -114,7 +116,7 @@ impl TrialRunner<'_> {
             links.retain(|link| trial.affects(link));
             for link in links {
                 // A full cache would hide the need.
-                self.prepare(true).await?;
+                self.reset().await?;
                 let probe = Trial { at: Some(name.clone()), ..Trial::new(Effect::Delay, &link) };
                 let mode = RunMode::Faulty { trial: &probe, earlier: None };
                 let delayed =
@@ -140,27 +142,34 @@ impl TrialRunner<'_> {
         self.require_reset();
         let mut control = Observation::default();
         self.observe(trial, Attempt::Control(first), &mut control).await?;
-        let without_fault = judge(&self.stack.baseline, trial, &control);
-        dismiss(result, "also without the fault", |id| without_fault.iter().any(|one| one.id == id));
+        dismiss(result, |finding| objection_of_control(&self.stack.baseline, trial, &control, finding));
         if result.unconfirmed.is_empty() {
             return Ok(());
         }
         let mut second = Observation::default();
         self.observe(trial, Attempt::WithFault, &mut second).await?;
         let again = judge(&self.stack.baseline, trial, &second);
-        dismiss(result, "only once in two attempts", |id| again.iter().all(|one| one.id != id));
+        dismiss(result, |finding| {
+            if again.iter().any(|one| one.id == finding.id) {
+                None
+            } else {
+                Some("only once in two attempts")
+            }
+        });
         result.findings.append(&mut result.unconfirmed);
         Ok(())
     }
 
     async fn add_logs(&self, timeline: &mut Timeline) -> Result<(), ProjectError> {
         for service in self.stack.project.services() {
-            let lines =
-                match service.lines(LogRange { tail: Some(MAX_READ_LINES), ..LogRange::default() }).await {
-                    // One that had completed at the checkpoint has no container.
-                    Err(ProjectError::NotRunning { .. }) => continue,
-                    lines => lines?.into_iter().filter_map(|line| Some((line.time?, line.text))),
-                };
+            let log = match service.log(LogRange { tail: Some(MAX_READ_LINES), ..LogRange::default() }).await
+            {
+                // One that had completed at the checkpoint has no container.
+                Err(ProjectError::NotRunning { .. }) => continue,
+                log => log?,
+            };
+            // Logs only illustrate a finding, so an unreadable one does not fail the trial.
+            let lines = log.lines.into_iter().filter_map(|line| Some((line.time?, line.text)));
             let text = |bytes: &[u8]| format!("{:.500}", String::from_utf8_lossy(bytes));
             timeline.add(service.name(), lines.map(|(time, bytes)| (time, EntryKind::Log, text(&bytes))));
         }
@@ -168,8 +177,12 @@ impl TrialRunner<'_> {
     }
 }
 
-/// Turns the unconfirmed findings with some ids into notes.
-fn dismiss(result: &mut TrialResult, reason: &str, applies: impl Fn(&str) -> bool) {
-    let dismissed = result.unconfirmed.extract_if(.., |one| applies(&one.id));
-    result.notes.extend(dismissed.map(|one| format!("{} ({reason})", first_line(&one.text))));
+/// Turns each unconfirmed finding into a note if there is an objection to it.
+fn dismiss(result: &mut TrialResult, objection: impl Fn(&Finding) -> Option<&'static str>) {
+    for finding in std::mem::take(&mut result.unconfirmed) {
+        match objection(&finding) {
+            Some(reason) => result.notes.push(format!("{} ({reason})", first_line(&finding.text))),
+            None => result.unconfirmed.push(finding),
+        }
+    }
 }

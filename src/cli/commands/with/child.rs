@@ -1,13 +1,15 @@
 //! The command that `with` runs.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::net::SocketAddr;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_os::ended::exit_code;
-use mesita_testkit::{COPY_VARIABLE, Project, address_variable};
+use mesita_testkit::{COPY_VARIABLE, Project, Service, address_variable, if_published};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
@@ -32,7 +34,11 @@ pub(super) fn start(program: &OsString, rest: &[OsString], env: Variables) -> Re
 }
 
 /// The addresses of the cluster and its ready line. For an isolated project, also its name and the address of each port.
-pub(super) fn variables(node: &Node, project: Option<&Project>, line: &Value) -> Variables {
+pub(super) fn variables(
+    node: &Node,
+    project: Option<&Project>,
+    line: &Value,
+) -> Result<Variables, ClientError> {
     let addresses = node.addresses();
     let mut variables = vec![
         ("MESITA_ADDR".to_owned(), addresses.masters.first().map(url).unwrap_or_default()),
@@ -42,18 +48,27 @@ pub(super) fn variables(node: &Node, project: Option<&Project>, line: &Value) ->
         ("MESITA_DNS".to_owned(), addresses.dns.map(|address| address.to_string()).unwrap_or_default()),
         ("MESITA_READY".to_owned(), line.to_string()),
     ];
-    if let Some(project) = project {
-        let names = ["COMPOSE_PROJECT_NAME", COPY_VARIABLE];
-        variables.extend(names.map(|variable| (variable.to_owned(), project.name().to_owned())));
+    let Some(project) = project else { return Ok(variables) };
+    for name in ["COMPOSE_PROJECT_NAME", COPY_VARIABLE] {
+        variables.push((name.to_owned(), project.name().to_owned()));
     }
-    let services = project.into_iter().flat_map(Project::services);
-    for service in services.chain(project.into_iter().flat_map(Project::replica_sets)) {
-        let variable = |port: u16| {
-            Some((address_variable(service.name(), port), service.address(port).ok()?.to_string()))
-        };
-        variables.extend(service.ports().into_iter().filter_map(variable));
+    for service in project.services().into_iter().chain(project.replica_sets()) {
+        for (port, address) in reachable_ports(&service)? {
+            variables.push((address_variable(service.name(), port), address.to_string()));
+        }
     }
-    variables
+    Ok(variables)
+}
+
+/// The TCP ports of a service that this machine can reach, with their addresses.
+pub(super) fn reachable_ports(service: &Service) -> Result<BTreeMap<u16, SocketAddr>, ClientError> {
+    let mut addresses = BTreeMap::new();
+    for port in service.ports() {
+        if let Some(address) = if_published(service.address(port))? {
+            addresses.insert(port, address);
+        }
+    }
+    Ok(addresses)
 }
 
 /// Stops the command: with SIGTERM if `sends_sigterm` is set, and with SIGKILL after [`STOP_GRACE_PERIOD`] or a
@@ -63,8 +78,7 @@ pub(super) async fn stop(
     sends_sigterm: bool,
     interrupt: &mut Interrupt,
 ) -> Result<ExitStatus, ClientError> {
-    let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).filter(|_| sends_sigterm);
-    if let Some(pid) = pid {
+    if sends_sigterm && let Some(pid) = child.id().map(u32::cast_signed) {
         // The command may have ended at this moment.
         let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGTERM);
     }

@@ -47,8 +47,13 @@ pub(super) fn check_version(version: u32) -> Result<(), ClientError> {
 
 /// Answers requests until standard input ends.
 pub(super) async fn serve(cluster: TestCluster, printer: Printer) -> Result<(), ClientError> {
-    let (projects, outages, checkpoints, marks) = Default::default();
-    let driver = Driver { cluster, projects, outages, checkpoints, marks };
+    let driver = Driver {
+        cluster,
+        projects: RefCell::default(),
+        outages: RefCell::default(),
+        checkpoints: RefCell::default(),
+        marks: RefCell::default(),
+    };
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut running = FuturesUnordered::new();
     loop {
@@ -77,6 +82,7 @@ async fn remove(project: Rc<Project>) -> Result<(), ProjectError> {
 
 impl Driver {
     async fn reply(&self, line: String) -> Value {
+        // A line that is no JSON has no request, and gets the error for that.
         let mut message: Value = serde_json::from_str(&line).unwrap_or_default();
         let request = serde_json::from_value(message.get_mut("request").map(Value::take).unwrap_or_default());
         let outcome = match request {
@@ -115,8 +121,10 @@ impl Driver {
                 Box::pin(self.call_project(&*self.project(&name)?, call)).await?
             }
             Request::Service { project, name, replica, call } => {
-                let service = self.project(&project)?.service(&name)?;
-                let service = replica.into_iter().fold(service, |service, number| service.replica(number));
+                let mut service = self.project(&project)?.service(&name)?;
+                if let Some(number) = replica {
+                    service = service.replica(number);
+                }
                 Box::pin(self.call_service(&service, call)).await?
             }
         })

@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 use tokio::process::Child;
 use tokio::sync::oneshot;
 
-use self::child::{code, start, stop, variables};
+use self::child::{code, reachable_ports, start, stop, variables};
 use crate::interaction::signals::Interrupt;
 use crate::output::Printer;
 use crate::own_cluster::{ready, setup};
@@ -103,9 +103,11 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
         }
         ClientError { exit: error.exit.beside_command(), ..error }
     };
-    arguments.driver.map(driver::check_version).transpose()?;
+    if let Some(version) = arguments.driver {
+        driver::check_version(version)?;
+    }
     let has_definitions = !arguments.files.is_empty() && !arguments.isolate;
-    let definitions = has_definitions.then(|| Sources::of_files(&arguments.files).read()).transpose()?;
+    let definitions = if has_definitions { Some(Sources::of_files(&arguments.files).read()?) } else { None };
     let config = config(&arguments, definitions.as_ref())?;
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
@@ -202,7 +204,7 @@ async fn run_with_cluster(
     }
     let mut child = match &command[..] {
         [] => None,
-        [program, rest @ ..] => Some(start(program, rest, variables(node, project.as_ref(), &line))?),
+        [program, rest @ ..] => Some(start(program, rest, variables(node, project.as_ref(), &line)?)?),
     };
     let cluster = test_cluster(node, printer);
     let working = async {
@@ -224,7 +226,9 @@ async fn run_with_cluster(
     {
         project.report().await.lines().for_each(|line| printer.note(line));
     }
-    if let (Some(child), false) = (&mut child, matches!(end, End::Command(_))) {
+    if let Some(child) = &mut child
+        && !matches!(end, End::Command(_))
+    {
         // A terminal also sends Ctrl-C to the command, which may take its time to end.
         let was_asked = matches!(end, End::Interrupt) && std::io::IsTerminal::is_terminal(&std::io::stdin());
         let status = stop(child, !was_asked, interrupt).await?;
@@ -266,11 +270,13 @@ async fn begin(
     let mut line = ready::line(node);
     let cluster = test_cluster(node, printer);
     let timeout = arguments.timeout;
-    if let Some((first, others)) = arguments.files.split_first().filter(|_| arguments.isolate) {
+    if arguments.isolate
+        && let Some((first, others)) = arguments.files.split_first()
+    {
         let options = others.iter().fold(ProjectOptions::new(first), ProjectOptions::file).timeout(timeout);
         let project = Box::pin(mesita_testkit::up(&cluster, options)).await?;
         line["project"] = project.name().into();
-        line["services"] = addresses(&project);
+        line["services"] = addresses(&project)?;
         return Ok((line, Some(project)));
     }
     if !plan.apps.is_empty() {
@@ -287,12 +293,12 @@ async fn begin(
 }
 
 /// For each service, the addresses of the TCP ports that this machine can reach.
-fn addresses(project: &Project) -> Value {
-    let of_service = |service: mesita_testkit::Service| {
-        let reachable = |port: u16| Some((port.to_string(), json!(service.address(port).ok()?)));
-        (service.name().to_owned(), Value::from_iter(service.ports().into_iter().filter_map(reachable)))
-    };
-    project.services().into_iter().chain(project.replica_sets()).map(of_service).collect()
+fn addresses(project: &Project) -> Result<Value, ClientError> {
+    let mut services = serde_json::Map::new();
+    for service in project.services().into_iter().chain(project.replica_sets()) {
+        services.insert(service.name().to_owned(), json!(reachable_ports(&service)?));
+    }
+    Ok(services.into())
 }
 
 /// Whether a service cannot start because it needs a secret, which a new cluster does not have.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::run::{Exchange, Run, ServicePair, is_outside, is_same_link};
+use super::run::{Exchange, Run, ServicePair, ServicePort, is_outside, is_same_link};
 
 /// How many times longer than usual a slow route may take.
 const SLOW_ROUTE_FACTOR: u32 = 5;
@@ -40,6 +40,16 @@ pub(crate) struct UsedLinks {
     pub(crate) background: BTreeSet<ServicePair>,
 }
 
+/// How clients reach a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicaAccess {
+    /// Over a link of its own.
+    Direct,
+    /// Through the proxy, which leads them to the primary.
+    Proxied,
+}
+
+/// What is usual for the project and the command. Each trial is judged against it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Baseline {
     /// The segments of paths that are no ids.
@@ -56,8 +66,8 @@ pub(crate) struct Baseline {
     pub(crate) packets_per_request: BTreeMap<ServicePair, u64>,
     /// The services that keep running.
     pub(crate) services: BTreeSet<String>,
-    /// The services that are replicas, each with whether its clients reach it through the proxy, and so not over a link.
-    pub(crate) replicas: BTreeMap<String, bool>,
+    /// The services that are replicas.
+    pub(crate) replicas: BTreeMap<String, ReplicaAccess>,
     /// The services with templates, whose names stand for their replicas in links.
     pub(crate) replica_sets: BTreeSet<String>,
     /// Where the command's traffic cannot be read: ports such as `web:443`, and links such as `tests → web`.
@@ -66,6 +76,8 @@ pub(crate) struct Baseline {
     pub(crate) has_test_container: bool,
     /// The services that the command calls.
     pub(crate) entrances: BTreeSet<String>,
+    /// The ports that each run of the command has reached, in any protocol.
+    reached: BTreeSet<ServicePort>,
     pub(crate) invariant_time: Duration,
     /// The longest time of the command.
     pub(crate) command_time: Duration,
@@ -91,6 +103,8 @@ impl Baseline {
             self.unreadable.insert(format!("{service}:{port}"));
             self.entrances.insert(service.clone());
         }
+        let reached = runs.iter().map(|run| run.reached.clone());
+        self.reached = reached.reduce(|common, next| &common & &next).unwrap_or_default();
         self.command_time = runs.iter().map(|run| run.took).max().unwrap_or_default();
         let words = |run: &Run| -> BTreeSet<String> {
             let segments = run.exchanges.iter().flat_map(Exchange::segments);
@@ -180,6 +194,12 @@ impl Baseline {
         self.routes.push(route);
     }
 
+    /// Whether a run has passed, and has used all that the command usually does. Otherwise it may have tested another copy.
+    pub(crate) fn is_reproduced_by(&self, run: &Run) -> bool {
+        let is_requested = |route: &Route| run.exchanges.iter().any(|one| one.service == route.service);
+        run.has_passed() && self.reached.is_subset(&run.reached) && self.routes.iter().all(is_requested)
+    }
+
     /// Whether a link leads to a one-off container, which is a part of the command.
     pub(crate) fn is_of_test(&self, link: &ServicePair) -> bool {
         link.iter().any(|name| !self.is_known(name))
@@ -217,8 +237,8 @@ impl Baseline {
 
     /// Whether a request got a status that its route usually has.
     pub(crate) fn is_usual(&self, exchange: &Exchange) -> bool {
-        let route = self.route(exchange).filter(|route| route.is_reliable);
-        route.zip(exchange.status).is_some_and(|(route, status)| route.statuses.contains(&status))
+        let Some(status) = exchange.status else { return false };
+        self.route(exchange).is_some_and(|route| route.is_reliable && route.statuses.contains(&status))
     }
 
     /// Whether a request got a status from 400 to 499 that its route does not usually have.

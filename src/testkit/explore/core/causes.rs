@@ -89,7 +89,7 @@ fn has_same_origin((one, first): (&Trial, &Finding), (two, second): (&Trial, &Fi
     if is_dead_worker(first.kind) && is_dead_worker(second.kind) {
         return first.subject == second.subject;
     }
-    let mut kinds = [first.kind, second.kind];
-    kinds.sort_by_key(|kind| *kind != FindingKind::Crash);
-    is_same_fault && (first.kind == second.kind || kinds == [FindingKind::Crash, FindingKind::NoRecovery])
+    let kinds = [first.kind, second.kind];
+    let is_lasting_crash = kinds.contains(&FindingKind::Crash) && kinds.contains(&FindingKind::NoRecovery);
+    is_same_fault && (first.kind == second.kind || is_lasting_crash)
 }

@@ -12,14 +12,17 @@ pub(crate) fn test_service(words: &[String], is_service: impl Fn(&str) -> bool) 
 
 /// Replaces a port of this machine in the addresses that a text has.
 pub(crate) fn replace_port(text: &str, old: u16, new: u16) -> String {
-    ["localhost", "127.0.0.1"].iter().fold(text.to_owned(), |text, host| {
-        let address = format!("{host}:{old}");
-        let port_before =
-            |rest: &str| if rest.starts_with(|next: char| next.is_ascii_digit()) { old } else { new };
-        let joined = text
-            .split(&address)
-            .map(str::to_owned)
-            .reduce(|done, rest| format!("{done}{host}:{}{rest}", port_before(&rest)));
-        joined.unwrap_or_default()
-    })
+    let mut text = text.to_owned();
+    for host in ["localhost", "127.0.0.1"] {
+        let mut replaced = String::new();
+        let mut rest = text.as_str();
+        while let Some((before, after)) = rest.split_once(&format!("{host}:{old}")) {
+            let is_longer_port = after.starts_with(|next: char| next.is_ascii_digit());
+            let port = if is_longer_port { old } else { new };
+            replaced += &format!("{before}{host}:{port}");
+            rest = after;
+        }
+        text = replaced + rest;
+    }
+    text
 }

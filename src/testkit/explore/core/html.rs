@@ -29,7 +29,8 @@ fn folded(text: &str) -> String {
 }
 
 pub(super) fn page(exploration: &Exploration) -> String {
-    let [project, summary] = [&exploration.project, &exploration.summary()].map(|text| escaped(text));
+    let project = escaped(&exploration.project);
+    let summary = escaped(&exploration.summary());
     let mut page = format!(
         "{HEAD}<title>How {project} fails</title><h1>How {project} fails</h1><p>{summary}.</p>{}",
         graph(exploration)
@@ -90,12 +91,15 @@ fn entry(cause: &Cause<'_>, number: usize) -> String {
     }
     let mut ids = vec![finding.id.as_str()];
     for (other, finding) in others {
-        let [name, text] = [&other.trial.name(), &finding.text].map(|text| escaped(text));
+        let name = escaped(&other.trial.name());
+        let text = escaped(&finding.text);
         html += &format!("<details><summary>{name}: {text}</summary>{}</details>", timeline(other, finding));
         ids.push(&finding.id);
     }
     let test = format!("import subprocess\n\n{}", result.pytest(finding, number));
-    let [line, test, ids] = [result.shell_line(), test, ids.join("\n")].map(|text| escaped(&text));
+    let line = escaped(&result.shell_line());
+    let test = escaped(&test);
+    let ids = escaped(&ids.join("\n"));
     html + &format!(
         "<h3>Reproduce it</h3><pre>{line}</pre><details><summary>As a test</summary><pre>{test}</pre></details>\
          <h3>Accept it</h3><p>Add this to the file of <code>--accepted</code>:</p><pre>{ids}</pre></details>\n"
@@ -171,13 +175,14 @@ fn graph(exploration: &Exploration) -> String {
 fn outline(path: &LinkPath<'_>) -> String {
     let mut data = String::new();
     for pair in path.points.chunks_exact(2) {
-        let [from, to] = [pair[0], pair[1]];
+        let from = pair[0];
+        let to = pair[1];
         let step = if data.is_empty() { 'M' } else { 'L' };
         let bend = from.x.midpoint(to.x);
         data += &format!("{step}{} {}C{bend} {} {bend} {} {} {}", from.x, from.y, from.y, to.y, to.x, to.y);
     }
-    match path.points.first().filter(|_| path.is_reversed) {
-        Some(Point { x, y }) => data + &format!("M{x} {y}m9 -5l-8 5l8 5"),
-        None => data + "m-9 -5l8 5l-8 5",
+    match path.points.first() {
+        Some(Point { x, y }) if path.is_reversed => data + &format!("M{x} {y}m9 -5l-8 5l8 5"),
+        _ => data + "m-9 -5l8 5l-8 5",
     }
 }

@@ -12,7 +12,11 @@ pub(crate) fn request_line(bytes: &[u8]) -> Option<(&str, &str)> {
     let is_request = method.iter().all(u8::is_ascii_uppercase)
         && target.starts_with(b"/")
         && version.starts_with(b"HTTP/1.");
-    is_request.then_some((str::from_utf8(method).ok()?, str::from_utf8(target).ok()?))
+    if !is_request {
+        return None;
+    }
+    // Bytes that are not UTF-8 count as unreadable traffic, which the report names.
+    Some((str::from_utf8(method).ok()?, str::from_utf8(target).ok()?))
 }
 
 /// Reads the status of an answer from its first bytes, in whichever pieces they arrive.

@@ -23,6 +23,8 @@ const PROMPT_FAILURE_TIME: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Observation {
     pub(crate) run: Run,
+    /// Whether an earlier fault had been in effect since the last reset.
+    pub(crate) follows_other_fault: bool,
     /// The services that lost a task, other than by the fault itself.
     pub(crate) crashed: BTreeSet<String>,
     /// Why the project did not become healthy after the heal.
@@ -61,10 +63,22 @@ pub(crate) enum Validity {
     Inconclusive,
     /// The command was slow, and no request explains that. A timeout of its own may have hidden a hang.
     Unjudged,
+    /// The trial was to send a load, and could not.
+    #[serde(rename = "unjudged")]
+    NoLoad,
     /// The command did not end under the fault, and its traffic cannot be read. It may hang, or only retry.
     Overdue,
     /// The trial could not be run.
     Error,
+}
+
+/// What makes a project fit for the next trial.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Repair {
+    /// These services get new containers, on the present volumes.
+    NewContainers(BTreeSet<String>),
+    /// The project returns to its checkpoint.
+    Reset,
 }
 
 /// A way in which the project fails.
@@ -144,7 +158,9 @@ pub(crate) fn judge(baseline: &Baseline, trial: &Trial, seen: &Observation) -> V
     let is_blind = |run: &Run| lasting.is_some() && run.exchanges.iter().any(Exchange::has_failed);
     let broken = seen.invariant.as_ref().filter(|run| !run.has_passed() && !is_blind(run));
     findings.extend(lasting);
-    findings.extend(broken.map(|invariant| broken_invariant(baseline, trial, &seen.run, invariant)));
+    if let Some(invariant) = broken {
+        findings.push(broken_invariant(baseline, trial, &seen.run, invariant));
+    }
     let mut ids = BTreeSet::new();
     findings.retain(|finding| ids.insert(finding.id.clone()));
     findings
@@ -250,6 +266,9 @@ fn lasting_problem(baseline: &Baseline, trial: &Trial, seen: &Observation) -> Op
 
 /// Whether a run without findings shows that the project copes with its fault.
 pub(crate) fn validity(baseline: &Baseline, trial: &Trial, run: &Run) -> Validity {
+    if run.lacks_load {
+        return Validity::NoLoad;
+    }
     if run.fault_time.is_none() || run.packets == Some(0) {
         return Validity::HitNothing;
     }
@@ -303,6 +322,34 @@ pub(crate) fn is_working(baseline: &Baseline, run: &Run) -> bool {
     run.has_passed() && lasting_failure(baseline, run).is_none()
 }
 
+/// What a project needs whose services are healthy after the heal. `None` if the command can go on from the data of `rerun`.
+pub(crate) fn needed_repair(baseline: &Baseline, trial: &Trial, rerun: &Run) -> Option<Repair> {
+    if baseline.needs_checkpoint {
+        return Some(Repair::Reset);
+    }
+    if is_working(baseline, rerun) {
+        return None;
+    }
+    let services = damaged_services(baseline, trial, rerun);
+    if services.is_empty() { Some(Repair::Reset) } else { Some(Repair::NewContainers(services)) }
+}
+
+/// Why a control run keeps a finding from counting. `None` if the run shows that the failure needs the fault.
+pub(crate) fn objection_of_control(
+    baseline: &Baseline,
+    trial: &Trial,
+    control: &Observation,
+    finding: &Finding,
+) -> Option<&'static str> {
+    if control.run.lacks_load {
+        Some("the requests could not be repeated without the fault")
+    } else if judge(baseline, trial, control).iter().any(|one| one.id == finding.id) {
+        Some("also without the fault")
+    } else {
+        None
+    }
+}
+
 /// The services that probably hold what keeps a run after the heal from passing, such as an open circuit breaker or a dead thread.
 /// They are the clients on the way of the failed request, or else those of the broken links.
 pub(crate) fn damaged_services(baseline: &Baseline, trial: &Trial, rerun: &Run) -> BTreeSet<String> {
@@ -316,27 +363,33 @@ pub(crate) fn damaged_services(baseline: &Baseline, trial: &Trial, rerun: &Run) 
 
 /// Whether two runs have failed at the same route.
 pub(crate) fn fail_alike(baseline: &Baseline, one: &Run, two: &Run) -> bool {
-    let [first, second] =
-        [one, two].map(|run| lasting_failure(baseline, run).map(|last| baseline.route_name(last)));
-    first.is_some() && first == second
+    let failed_route = |run| lasting_failure(baseline, run).map(|last| baseline.route_name(last));
+    failed_route(one).is_some() && failed_route(one) == failed_route(two)
 }
 
 /// A failed request that is the last of its route.
 fn lasting_failure<'a>(baseline: &Baseline, run: &'a Run) -> Option<&'a Exchange> {
-    let judged = run
-        .exchanges
-        .iter()
-        .filter_map(|one| Some((&baseline.route(one).filter(|route| route.is_reliable)?.name, one)));
-    BTreeMap::from_iter(judged).into_values().find(|last| last.has_failed())
+    let mut last_of_route = BTreeMap::new();
+    for exchange in &run.exchanges {
+        if let Some(route) = baseline.route(exchange)
+            && route.is_reliable
+        {
+            last_of_route.insert(&route.name, exchange);
+        }
+    }
+    last_of_route.into_values().find(|last| last.has_failed())
 }
 
 /// The number of requests after which the control run is stopped. So it leaves the same half-done data as a command that has
 /// failed under the fault.
 pub(crate) fn control_length(run: &Run) -> Option<usize> {
+    if run.has_passed() {
+        return None;
+    }
     let failed = run.under_fault().find(|one| one.has_failed());
     // Otherwise it has given up on its last request, which it may have repeated.
     let polls =
         run.exchanges.chunk_by(|one, next| (&one.method, &one.target) == (&next.method, &next.target));
-    let stop = failed.or_else(|| polls.last()?.first()).filter(|_| !run.has_passed())?;
+    let stop = failed.or_else(|| polls.last()?.first())?;
     Some(run.exchanges.partition_point(|one| one.began < stop.began))
 }

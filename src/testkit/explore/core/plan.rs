@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::baseline::{Baseline, Route};
+use super::baseline::{Baseline, ReplicaAccess, Route};
 use super::judge::{Finding, FindingKind};
 use super::run::{Exchange, Run, ServicePair};
 use super::trial::{Effect, Trial};
@@ -43,7 +43,7 @@ impl Plan {
         // Clients reach a service with a primary by its own name, so the cluster refuses faults between them and one replica.
         let (mut links, impossible): (Vec<_>, Vec<_>) = baseline.links.iter().cloned().partition(|link| {
             let ends = link.each_ref().map(|name| baseline.replicas.get(name));
-            !matches!(ends, [Some(true), None] | [None, Some(true)])
+            !matches!(ends, [Some(ReplicaAccess::Proxied), None] | [None, Some(ReplicaAccess::Proxied)])
         });
         let mut plan = Self { impossible, ..Self::default() };
         let routes_of = |link: &ServicePair| {
@@ -162,7 +162,10 @@ impl Plan {
         let is_needed = left.iter().any(|route| trial.breaks(baseline, route) || trial.may_break(route));
         // Without a request that uses it, only a link's own traffic can meet the fault.
         let is_busy = baseline.background_links.iter().any(|link| trial.affects(link));
-        let Some(first) = left.first().filter(|_| is_needed || is_busy) else { return };
+        if !is_needed && !is_busy {
+            return;
+        }
+        let Some(first) = left.first() else { return };
         // The next route is likely to lack the same timeout.
         let has_hung = run.requests().any(|one| baseline.is_unanswered(one));
         let is_known = self

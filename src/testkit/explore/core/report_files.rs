@@ -66,8 +66,10 @@ impl Exploration {
         for text in &self.unjudged {
             cases.push(TestCase::skipped(format!("not judged: {text}"), text.clone()));
         }
-        let [failures, errors, skipped] = ["failure", "error", "skipped"]
-            .map(|name| cases.iter().filter(|case| case.element == Some(name)).count());
+        let count = |name| cases.iter().filter(|case| case.element == Some(name)).count();
+        let failures = count("failure");
+        let errors = count("error");
+        let skipped = count("skipped");
         let project = escaped(&self.project);
         let mut xml = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites><testsuite name=\"{project}\" tests=\"{}\" \
@@ -75,7 +77,9 @@ impl Exploration {
             cases.len()
         );
         for case in &cases {
-            let [name, message, text] = [&case.name, &case.message, &case.text].map(|text| escaped(text));
+            let name = escaped(&case.name);
+            let message = escaped(&case.message);
+            let text = escaped(&case.text);
             let inner = case.element.map(|tag| format!("<{tag} message=\"{message}\">{text}</{tag}>"));
             xml += &format!(
                 "<testcase classname=\"{project}\" name=\"{name}\">{}</testcase>\n",

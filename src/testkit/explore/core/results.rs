@@ -72,6 +72,9 @@ impl Validity {
     fn reason(self) -> Option<&'static str> {
         match self {
             Self::HitNothing => Some("the fault hit nothing"),
+            Self::NoLoad => {
+                Some("mesita cannot repeat enough requests of the command, so it has sent no load")
+            }
             Self::Unjudged => Some("the command was slow, and no request that mesita can read shows why"),
             Self::Overdue => Some(
                 "the command did not end under the fault, and mesita cannot read its traffic to see whether it hung or \
@@ -190,11 +193,13 @@ impl Exploration {
             text += &format!(" with {}", counted(self.causes().len(), "probable cause"));
         }
         text += &format!(" in {}", counted(self.trials.len(), "trial"));
+        let unjudged =
+            self.count(Validity::Unjudged) + self.count(Validity::Overdue) + self.count(Validity::NoLoad);
         for (count, noun, state) in [
             (self.findings().filter(|(_, finding)| finding.is_accepted).count(), "finding", "accepted"),
             (self.count(Validity::HitNothing), "trial", "hit nothing"),
             (self.count(Validity::Inconclusive), "trial", "inconclusive"),
-            (self.count(Validity::Unjudged) + self.count(Validity::Overdue), "trial", "not judged"),
+            (unjudged, "trial", "not judged"),
             (self.count(Validity::Error), "trial", "ended with an error"),
             (self.not_tried.len(), "planned trial", "did not run"),
         ] {

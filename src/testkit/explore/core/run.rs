@@ -9,6 +9,9 @@ use mesita_base::time::Timestamp;
 /// A client and a server: the names of their services, or `@ADDRESS:PORT` for an outside host.
 pub(crate) type ServicePair = [String; 2];
 
+/// The name of a service, and a port in its containers. It is the same in each copy of the project.
+pub(crate) type ServicePort = (String, u16);
+
 /// An HTTP request, and its answer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Exchange {
@@ -53,8 +56,10 @@ pub(crate) struct Run {
     pub(crate) replays: Vec<Exchange>,
     /// The ports of this machine at which it has reached the project, in any protocol.
     pub(crate) used_ports: BTreeSet<u16>,
+    /// The ports of the services behind those.
+    pub(crate) reached: BTreeSet<ServicePort>,
     /// The services and ports at which it has sent or received something else than HTTP/1.
-    pub(crate) unreadable: BTreeSet<(String, u16)>,
+    pub(crate) unreadable: BTreeSet<ServicePort>,
     /// When it last sent something to the project.
     pub(crate) last_sent: Timestamp,
     /// When a service last ended one of its connections without a byte, as a crashed one does.
@@ -72,6 +77,8 @@ pub(crate) struct Run {
     pub(crate) packets: Option<u64>,
     /// Whether the client of the hanging link is a worker that stopped working, while its health check passed.
     pub(crate) has_stuck_worker: bool,
+    /// Whether the run was to send a load, but found too few requests that can be repeated. It has then done nothing.
+    pub(crate) lacks_load: bool,
 }
 
 impl Exchange {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::baseline::{Baseline, Route};
+use super::baseline::{Baseline, ReplicaAccess, Route};
 use super::run::{ServicePair, is_outside, is_same_link};
 
 /// The kinds of faults.
@@ -92,7 +92,13 @@ impl Trial {
     /// Whether the fault may take away something that a route needs.
     pub(crate) fn breaks(&self, baseline: &Baseline, route: &Route) -> bool {
         match &self.services[..] {
-            services if services.iter().any(|name| baseline.replicas.get(name) == Some(&true)) => true,
+            services
+                if services
+                    .iter()
+                    .any(|name| baseline.replicas.get(name) == Some(&ReplicaAccess::Proxied)) =>
+            {
+                true
+            }
             // A service without clients may have some through a Unix socket.
             [service] => route.needs(service) || baseline.links.iter().all(|[_, server]| server != service),
             _ => route.links.iter().any(|link| self.affects(link)),

@@ -70,3 +70,17 @@ fn a_one_off_container_is_the_test_and_an_outside_host_is_a_server() {
     assert_eq!(Vec::from_iter(&baseline.unreadable), ["tests → web"]);
     assert_eq!(["web", "worker"].map(|name| baseline.is_worker(&name.to_owned())), [false, true]);
 }
+
+#[test]
+fn a_command_without_http_must_reach_the_usual_ports_of_a_second_copy() {
+    let reaching = |code, ports: &[u16]| Run {
+        reached: ports.iter().map(|port| ("db".to_owned(), *port)).collect(),
+        ..run(code, &[])
+    };
+    let baseline = learned(&[reaching(0, &[1, 2, 3]), reaching(0, &[1, 2])]);
+    assert!(baseline.is_reproduced_by(&reaching(0, &[1, 2])));
+    for other in [reaching(0, &[]), reaching(0, &[1, 3]), reaching(1, &[1, 2])] {
+        assert!(!baseline.is_reproduced_by(&other), "{other:?}");
+    }
+    assert!(!shop().is_reproduced_by(&run(0, &[])));
+}

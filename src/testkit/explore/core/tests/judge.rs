@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use super::super::baseline::Baseline;
+use super::super::baseline::{Baseline, ReplicaAccess};
 use super::super::judge::{
-    Observation, Validity, control_length, damaged_services, fail_alike, has_recovered, is_slowed, judge,
-    transient_failure, validity,
+    Observation, Repair, Validity, control_length, damaged_services, fail_alike, has_recovered, is_slowed,
+    judge, needed_repair, objection_of_control, transient_failure, validity,
 };
 use super::super::plan::Plan;
 use super::super::run::{OverdueReason, Run};
-use super::{NOTHING, USUAL, at, faulty, learned, links, observed, run, shop, texts, trial};
+use super::{
+    NOTHING, USUAL, at, exploration, faulty, learned, links, observed, result, run, shop, texts, trial,
+};
 
 #[test]
 fn a_request_may_fail_while_something_that_it_needs_is_broken() {
@@ -165,7 +167,8 @@ fn any_route_may_need_a_service_whose_clients_take_no_link() {
     let mut baseline = shop();
     let seen = observed(faulty(&["GET /about 502"]));
     assert_eq!(texts(&baseline, "crash worker", &seen), NOTHING);
-    baseline.replicas = [("db".into(), true), ("worker".into(), false)].into();
+    baseline.replicas =
+        [("db".into(), ReplicaAccess::Proxied), ("worker".into(), ReplicaAccess::Direct)].into();
     assert_eq!(texts(&baseline, "crash db", &seen), NOTHING);
     let is_planned = |name| Plan::new(&baseline).find(&baseline, name).is_some();
     assert_eq!(["hang web db", "hang worker db", "crash db"].map(is_planned), [false, true, true]);
@@ -299,4 +302,39 @@ fn two_runs_fail_alike_only_at_one_route() {
     let alike = |one, two| fail_alike(&shop(), &run(1, &[one]), &run(1, &[two]));
     assert!(alike("GET /notes 503", "GET /notes breaks"));
     assert!(!alike("GET /notes 503", "GET /about 503") && !alike("GET /notes 200", "GET /notes 200"));
+}
+
+#[test]
+fn a_load_that_was_not_sent_is_not_judged_and_says_why() {
+    let name = "hang web db with many GET web/notes";
+    let mut result = result(name, "", &[]);
+    result.validity = validity(&shop(), &trial(name), &Run { lacks_load: true, ..Run::default() });
+    let found = exploration(vec![result]);
+    assert_eq!(found.summary(), "0 findings in 1 trial; 1 trial not judged");
+    assert!(found.blind_spots()[0].ends_with("so it has sent no load"));
+    assert_eq!(serde_json::json!(found)["trials"][0]["validity"], "unjudged");
+}
+
+#[test]
+fn a_control_run_that_sent_no_load_confirms_nothing() {
+    let trial = trial("hang web db with many GET web/notes");
+    let replaying = |request| Run { replays: run(0, &[request]).exchanges, ..Run::default() };
+    let finding = judge(&shop(), &trial, &observed(replaying("GET /about hangs"))).remove(0);
+    let objection = |control| objection_of_control(&shop(), &trial, &observed(control), &finding);
+    assert_eq!(objection(replaying("GET /about 200")), None);
+    assert_eq!(objection(replaying("GET /about hangs")), Some("also without the fault"));
+    assert!(objection(Run { lacks_load: true, ..Run::default() }).is_some());
+}
+
+#[test]
+fn new_containers_come_before_a_reset_unless_the_command_cannot_be_repeated() {
+    let mut baseline = shop();
+    let repair =
+        |baseline: &Baseline, request| needed_repair(baseline, &trial("hang web db"), &run(0, &[request]));
+    assert_eq!(repair(&baseline, "GET /notes 200"), None);
+    assert_eq!(repair(&baseline, "GET /notes 503"), Some(Repair::NewContainers(["web".into()].into())));
+    assert_eq!(repair(&baseline, "GET /about 503"), Some(Repair::Reset));
+    baseline.needs_checkpoint = true;
+    assert_eq!(repair(&baseline, "GET /notes 200"), Some(Repair::Reset));
+    assert_eq!(repair(&baseline, "GET /notes 503"), Some(Repair::Reset));
 }

@@ -133,3 +133,13 @@ fn a_write_that_has_broken_the_invariant_is_tried_last_under_similar_faults() {
     plan.follow_up(&shop(), &trial("reset web db"), &faulty(&["GET /notes 500"]), true);
     assert_eq!(names(&plan).last().expect("a trial"), "reset web db at POST web/notes");
 }
+
+#[test]
+fn a_command_that_cannot_be_repeated_begins_at_the_checkpoint_and_gets_no_replays() {
+    let mut baseline = shop();
+    baseline.needs_checkpoint = true;
+    assert!(Plan::new(&baseline).trials().all(|trial| trial.needs_checkpoint(&baseline)));
+    assert!(replays(&baseline, &trial("hang web db"), &run(0, &USUAL), &[]).is_empty());
+    let load = trial("hang web db with many GET web/notes");
+    assert!(!load.needs_checkpoint(&baseline), "a load takes its requests from a run on the present data");
+}
