@@ -82,6 +82,9 @@ fn a_service_that_waits_for_a_migration_also_waits_for_its_database_after_a_rese
     assert_eq!(web.wait_for_log_after(mark, "db: ", DEADLINE)?, "db: up");
     shop.reset(&checkpoint)?;
     assert_eq!(web.wait_for_log("db: ", DEADLINE)?, "db: up");
+    // The reset has removed the container of the migration.
+    shop.reset(&shop.checkpoint()?)?;
+    assert_eq!(web.wait_for_log("db: ", DEADLINE)?, "db: up");
     Ok(())
 }
 
