@@ -138,7 +138,6 @@ impl ObservedPort {
         let (mut from_client, mut to_client) = near.split();
         let (mut from_service, mut to_service) = far.split();
         let open_request = Cell::new(None);
-        // Its bytes, unless they are too many.
         let recorded: RefCell<Option<Vec<u8>>> = RefCell::new(None);
         let speaks_http = Cell::new(false);
         // The lock keeps the end of the connection from overtaking the report of a request.
@@ -204,7 +203,7 @@ impl ObservedPort {
     }
 }
 
-/// Adds to the bytes of a request, or gives them up.
+/// Adds to the bytes of the open request, or gives them up if they are too many.
 fn record(recorded: &mut Option<Vec<u8>>, more: &[u8]) {
     match recorded {
         Some(bytes) if bytes.len() + more.len() <= MAX_RECORDED_BYTES => bytes.extend(more),
