@@ -6,7 +6,7 @@ use std::path::Path;
 use mesita_api::docker::Parameter;
 use mesita_api::marathon::{self, App, Detail, SecretSource, Volume};
 use mesita_definitions::{UnknownKeys, check, read};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::networks::LinkNames;
 use super::{FileToWrite, ImageFacts, Mapped, Options, RequiredThing, Requirement, image_name};
@@ -39,13 +39,17 @@ impl Findings {
     pub(super) fn refuse(&mut self, place: Place, kind: ProblemKind) {
         // The replicas of a service have the same findings.
         let problem = Problem::new(Some(place.position), &place.path, kind);
-        self.problems.extend(Some(problem).filter(|new| !self.problems.contains(new)));
+        if !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
     }
 
     pub(super) fn warn(&mut self, place: Place, kind: WarningKind) {
         let Place { position, path } = place;
         let warning = Warning { position: Some(position), path, kind };
-        self.mapped.warnings.extend(Some(warning).filter(|new| !self.mapped.warnings.contains(new)));
+        if !self.mapped.warnings.contains(&warning) {
+            self.mapped.warnings.push(warning);
+        }
     }
 
     /// The result of the mapping.
@@ -116,9 +120,16 @@ impl<'a> Draft<'a> {
         service: &'a Service,
         findings: &'a mut Findings,
     ) -> Self {
-        let (labels, parameters, volumes) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let secrets = BTreeMap::new();
-        Self { context, name, service, labels, parameters, volumes, secrets, findings }
+        Self {
+            context,
+            name,
+            service,
+            labels: BTreeMap::new(),
+            parameters: Vec::new(),
+            volumes: Vec::new(),
+            secrets: BTreeMap::new(),
+            findings,
+        }
     }
 
     /// Name of the image that the service runs.
@@ -226,12 +237,30 @@ impl<'a> Draft<'a> {
         self.findings.mapped.unnamed_volumes.push(name);
     }
 
-    /// Turns the definition into an app. None if the master would refuse it; the problems are reported.
-    pub(super) fn finish(mut self, definition: &Value) -> Option<App> {
-        let app =
-            read(definition, UnknownKeys::Refuse).map_err(|error| self.refuse_parts(error.details())).ok()?;
-        check(&app).map_err(|details| self.refuse_parts(&details)).ok()?;
+    /// An app with this id and Marathon's defaults. None if the id is not valid; the problem is reported.
+    pub(super) fn default_app(&mut self, id: &str) -> Option<App> {
+        self.read_as_master(&json!({ "id": id }))
+    }
+
+    /// The app as the master will store it. None if the master would refuse it; the problems are reported.
+    pub(super) fn finish(mut self, app: &App) -> Option<App> {
+        // Some rules, such as that against NUL bytes, belong to the master's reader of requests.
+        let app = self.read_as_master(&json!(app))?;
+        if let Err(details) = check(&app) {
+            self.refuse_parts(&details);
+            return None;
+        }
         Some(app)
+    }
+
+    fn read_as_master(&mut self, request: &Value) -> Option<App> {
+        match read(request, UnknownKeys::Refuse) {
+            Ok(app) => Some(app),
+            Err(error) => {
+                self.refuse_parts(error.details());
+                None
+            }
+        }
     }
 
     /// Reports invalid parts of the app at the keys that they come from.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mesita_api::marathon::App;
+use mesita_api::marathon::{App, HealthCheck, HealthCommand};
 use mesita_api::task_labels::{HEALTH, HealthSettings};
 use mesita_definitions::DEFAULT_START_INTERVAL_MS;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::draft::Draft;
 use crate::reader::ProblemKind;
@@ -54,7 +54,7 @@ pub(super) fn is_checked(own: Option<&Healthcheck>, image: Option<&Healthcheck>)
 }
 
 /// Adds the settings of the health check to the labels. Returns the check itself.
-pub(super) fn check(draft: &mut Draft<'_>) -> Option<Value> {
+pub(super) fn check(draft: &mut Draft<'_>) -> Option<HealthCheck> {
     let service = draft.service;
     let image = draft.image().and_then(|image| image.healthcheck.as_ref());
     let check = complete(service.healthcheck.as_ref(), image)?;
@@ -81,14 +81,20 @@ pub(super) fn check(draft: &mut Draft<'_>) -> Option<Value> {
     };
     draft.labels.insert(HEALTH.to_owned(), json!(settings).to_string());
     let saved = saved_ms(check.interval_ms, check.start_interval_ms, check.retries);
-    Some(json!({
-        "protocol": "COMMAND",
-        "command": { "value": line },
-        "gracePeriodSeconds": seconds(check.start_period_ms.saturating_add(saved)),
-        "intervalSeconds": seconds(check.interval_ms),
-        "timeoutSeconds": seconds(check.timeout_ms),
-        "maxConsecutiveFailures": if kills { check.retries } else { 0 },
-    }))
+    Some(HealthCheck {
+        protocol: "COMMAND".to_owned(),
+        command: Some(HealthCommand { value: line }),
+        grace_period_seconds: seconds(check.start_period_ms.saturating_add(saved)),
+        interval_seconds: seconds(check.interval_ms),
+        timeout_seconds: seconds(check.timeout_ms),
+        max_consecutive_failures: if kills { check.retries } else { 0 },
+        delay_seconds: HealthCheck::DEFAULT_DELAY_SECONDS,
+        path: None,
+        port_index: None,
+        port: None,
+        ignore_http1xx: false,
+        ip_protocol: "IPv4".to_owned(),
+    })
 }
 
 /// Additional time in which failures do not count. The agent checks more often than the engine until the first success,

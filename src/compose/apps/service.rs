@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use mesita_api::docker::Parameter;
 use mesita_api::jobs::SCHEDULE;
-use mesita_api::marathon::App;
+use mesita_api::marathon::{App, Container, Docker, EnvValue, Network, PortMapping};
 use mesita_api::replicas::{REPLICA, Replica, TEMPLATES};
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, PROJECT, RESTART, SERVICE, WITH_RESTART};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::draft::Draft;
 use super::names::{app_id, service_segment};
 use super::networks::Connection;
 use super::{health, ingress, mounts, networks, ports, program, resources, rollout, security};
-use crate::reader::model::{Condition, MountSource, Restart};
+use crate::reader::model::{Condition, MountSource, Restart, Service};
 use crate::reader::{ProblemKind, WarningKind};
 
 /// Compose's default for the time between the stop signal and SIGKILL.
@@ -45,48 +45,64 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
     security::add(&mut draft);
     rollout::add(&mut draft);
     ingress::add(&mut draft);
-    draft.labels.extend(service.schedule.as_ref().map(|schedule| (SCHEDULE.to_owned(), schedule.to_label())));
+    if let Some(schedule) = &service.schedule {
+        draft.labels.insert(SCHEDULE.to_owned(), schedule.to_label());
+    }
     let check = health::check(&mut draft);
     add_replica(&mut draft, connection, check.is_some());
-    let environment = service.process.environment.iter();
-    let environment: BTreeMap<&String, &String> =
-        environment.filter_map(|(name, value)| Some((name, value.as_ref()?))).collect();
     let grace_period = service.process.stop_grace_period_ms.unwrap_or(DEFAULT_GRACE_PERIOD_MS);
     let is_on_host = connection == Connection::Host;
-    // An app without these lists would get a port.
-    let (definitions, mappings) =
-        if is_on_host { (json!([]), Value::Null) } else { (Value::Null, json!(ports)) };
-    let definition = json!({
-        "id": app_id(&project.name, name),
-        "args": arguments,
-        "env": environment,
-        "secrets": draft.secrets,
-        "labels": draft.labels,
-        "instances": if service.schedule.is_some() { 0 } else { service.replicas },
-        "cpus": reservation.cpus,
-        "mem": reservation.memory_mib,
-        "container": {
-            "type": "DOCKER",
-            "docker": {
-                "image": draft.image_name(),
-                "privileged": service.security.is_privileged,
-                "parameters": draft.flags(),
-            },
-            "volumes": draft.volumes,
-            "portMappings": mappings,
-        },
-        "networks": [{ "mode": if is_on_host { "host" } else { "container/bridge" } }],
-        "portDefinitions": definitions,
-        "healthChecks": check.into_iter().collect::<Vec<Value>>(),
-        "check": service.primary_check,
-        "taskKillGracePeriodSeconds": Duration::from_millis(grace_period).as_secs_f64(),
-    });
-    draft.finish(&definition)
+    let mode = if is_on_host { "host" } else { "container/bridge" };
+    let defaults = draft.default_app(&app_id(&project.name, name))?;
+    let app = App {
+        args: arguments,
+        env: environment(service),
+        secrets: draft.secrets.clone(),
+        labels: draft.labels.clone(),
+        instances: if service.schedule.is_some() { 0 } else { service.replicas },
+        cpus: reservation.cpus,
+        mem: reservation.memory_mib as f64,
+        container: Some(container(&draft, if is_on_host { None } else { Some(ports) })),
+        networks: vec![Network { mode: mode.to_owned(), name: None, labels: BTreeMap::new() }],
+        // Without the empty list, an app in the network of the host would get a port.
+        port_definitions: if is_on_host { Some(Vec::new()) } else { None },
+        health_checks: Vec::from_iter(check),
+        check: service.primary_check.clone(),
+        task_kill_grace_period_seconds: Some(Duration::from_millis(grace_period).as_secs_f64()),
+        ..defaults
+    };
+    draft.finish(&app)
+}
+
+/// The variables that have a value. `program::add` unsets the others.
+fn environment(service: &Service) -> BTreeMap<String, EnvValue> {
+    let variables = service.process.environment.iter();
+    variables.filter_map(|(name, value)| Some((name.clone(), EnvValue::Text(value.clone()?)))).collect()
+}
+
+/// The container with the flags and volumes that the draft has collected.
+fn container(draft: &Draft<'_>, port_mappings: Option<Vec<PortMapping>>) -> Container {
+    let docker = Docker {
+        image: draft.image_name(),
+        force_pull_image: false,
+        privileged: draft.service.security.is_privileged,
+        parameters: draft.flags(),
+        pull_config: None,
+    };
+    Container {
+        kind: "DOCKER".to_owned(),
+        docker: Some(docker),
+        volumes: draft.volumes.clone(),
+        port_mappings,
+        linux_info: None,
+    }
 }
 
 /// Adds the labels of a service with templates.
 fn add_replica(draft: &mut Draft<'_>, connection: Connection, has_health_check: bool) {
-    draft.labels.extend(draft.service.has_templates.then(|| (TEMPLATES.to_owned(), "true".to_owned())));
+    if draft.service.has_templates {
+        draft.labels.insert(TEMPLATES.to_owned(), "true".to_owned());
+    }
     let Some(replica) = draft.service.replica.clone() else { return };
     if !has_health_check && replica.slot == 2 && draft.context.images.contains_key(draft.name) {
         let limit =
