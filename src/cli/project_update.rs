@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{Exit, Result};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_project::apply::{self, DeploymentPlan};
 use mesita_project::cluster_search::ProjectCluster;
 use mesita_project::local::project_lock::ProjectLock;
@@ -52,7 +52,7 @@ pub(crate) async fn update(
     };
     let deploying = Box::pin(async {
         let lock = ProjectLock::take(&project, timeout, &printer).await?;
-        apply::up(&mut plan, &services, lock, timeout, &printer).await?
+        apply::up(&mut plan, &services, lock, timeout, &printer).await.map_err(ClientError::from)
     });
     tokio::select! {
         deployed = deploying => deployed?,

@@ -1,5 +1,6 @@
-//! Reads app files.
+//! Reads app files: Marathon's definitions of apps, pods and groups, in JSON or YAML.
 
+use std::fmt::Display;
 use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,9 @@ use mesita_base::text;
 use mesita_client::local::{folder, pipes};
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::read_document;
-use serde_json::Value;
+use mesita_definitions::{AppSpec, files, overlap_warning, virtual_address_warning};
+
+use crate::workload::Workload;
 
 /// Maximum size of an app file, in bytes. A typical app needs a few hundred.
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
@@ -19,21 +22,17 @@ const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// # Errors
 /// A file cannot be read, or an app in it is not valid. The message names the file, the place and the most similar
 /// valid key.
-pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>> {
-    let mut apps: Vec<Value> = Vec::new();
+pub fn read(paths: &[PathBuf]) -> Result<Vec<Workload>> {
+    let mut apps: Vec<Workload> = Vec::new();
     for path in paths {
         let text = text_of(path)?;
         let folder = folder_of(path)?;
         let document = read_document(path, &text).map_err(|found| folder::problems(&found))?;
-        for app in mesita_definitions::files::definitions(&document, &folder)
-            .map_err(|problem| ClientError::usage(format!("{}: {problem}", path.display())))?
-        {
-            if let Some(twin) = apps.iter().find(|other| other["id"] == app["id"]) {
-                return Err(ClientError::usage(format!(
-                    "{}: the app {} is defined twice",
-                    path.display(),
-                    twin["id"]
-                )));
+        let refused = |problem: &dyn Display| ClientError::usage(format!("{}: {problem}", path.display()));
+        for canonical in files::definitions(&document, &folder).map_err(|problem| refused(&problem))? {
+            let app = Workload::of_document(&canonical).map_err(|problem| refused(&problem))?;
+            if apps.iter().any(|other| other.id() == app.id()) {
+                return Err(refused(&format!("the app {:?} is defined twice", app.id())));
             }
             apps.push(app);
         }
@@ -42,15 +41,9 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>> {
 }
 
 /// Warns if an update of an app or a pod could run two servers on the same data directory, or if a label has no effect.
-pub fn warnings(apps: &[Value]) -> Vec<String> {
-    let parsed = apps.iter().filter_map(|app| mesita_definitions::AppSpec::of_document(app).ok());
-    let warnings = parsed.flat_map(|app| {
-        let found = mesita_definitions::overlap_warning(&app)
-            .into_iter()
-            .chain(mesita_definitions::virtual_address_warning(&app));
-        found.map(|warning| format!("{}: {warning}", app.id())).collect::<Vec<_>>()
-    });
-    warnings.collect()
+pub fn warnings(app: &AppSpec) -> Vec<String> {
+    let found = overlap_warning(app).into_iter().chain(virtual_address_warning(app));
+    found.map(|warning| format!("{}: {warning}", app.id())).collect()
 }
 
 /// The directory at which relative paths in a file start.
@@ -77,17 +70,45 @@ pub fn text_of(path: &Path) -> Result<String> {
 }
 
 /// The IDs of the apps.
-pub fn ids(apps: &[Value]) -> Vec<String> {
-    apps.iter().filter_map(|app| app["id"].as_str().map(str::to_owned)).collect()
+pub fn ids(apps: &[Workload]) -> Vec<String> {
+    apps.iter().map(|app| app.id().to_owned()).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::workload::documents;
 
     #[test]
     fn a_missing_file_is_named() {
         let error = read(&[PathBuf::from("no/such.json")]).expect_err("no such file");
         assert!(error.message.contains("no/such.json"), "{error}");
+    }
+
+    #[test]
+    fn a_request_has_the_canonical_form_of_the_file_byte_for_byte() {
+        let file = json!([{
+            "id": "db", "cmd": "serve", "cpus": 0.25, "mem": 64.0, "uris": ["a.tgz"], "ports": [0, 81],
+            "env": { "B": "1", "A": { "secret": "key" } }, "secrets": { "key": { "source": "/db/key" } },
+            "constraints": [["hostname", "UNIQUE"]], "healthChecks": [{ "path": "up", "portIndex": 0 }],
+            "container": { "type": "MESOS", "volumes": [{ "containerPath": "data", "persistent": { "size": 9 } }] },
+        }, {
+            "id": "/duo", "scaling": { "instances": 2 }, "labels": { "team": "a" },
+            "containers": [{ "name": "a", "exec": { "command": { "shell": "x" } }, "artifacts": [{ "uri": "b" }] }],
+        }]);
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = folder.path().join("apps.json");
+        fs::write(&path, file.to_string()).expect("written");
+        let canonical = files::definitions(&file, &folder_of(&path).expect("a folder")).expect("valid");
+        let apps = read(std::slice::from_ref(&path)).expect("valid");
+        assert_eq!(json!(documents(&apps)).to_string(), json!(canonical).to_string());
+        assert_eq!(ids(&apps), ["/db", "/duo"]);
+        assert!(apps[0].has_secrets() && !apps[1].has_secrets());
+        assert_eq!((apps[1].as_app(), apps[1].label("team")), (None, Some("a")));
+
+        let error = read(&[path.clone(), path]).expect_err("each id occurs twice");
+        assert!(error.message.ends_with(r#"apps.json: the app "/db" is defined twice"#), "{error}");
     }
 }

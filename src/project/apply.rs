@@ -11,9 +11,8 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::RunningCluster;
 use mesita_client::local::project::Project;
 use mesita_client::services::client::{Change, MarathonClient};
-use mesita_client::{Reporter, Result};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_node::settings::{self, Settings};
-use serde_json::Value;
 
 use crate::cluster_search::{self, ProjectCluster};
 use crate::deployments::wait::{self, DeploymentFailure};
@@ -25,6 +24,7 @@ use crate::local::{held_ports, spawn, stop};
 use crate::rollout::Rollout;
 use crate::sources::{ComposeServices, Definitions};
 use crate::start::{self, Destination, Start};
+use crate::workload::Workload;
 
 /// Time for which `up` lets services without a health check run before they count as started. Most programs that cannot start
 /// end earlier.
@@ -33,8 +33,8 @@ const MIN_RUN_TIME: Duration = Duration::from_secs(1);
 /// Apps that are ready to be sent.
 #[derive(Default)]
 pub struct DeploymentPlan {
-    /// The apps in Marathon's JSON.
-    pub apps: Vec<Value>,
+    /// The apps and pods.
+    pub apps: Vec<Workload>,
     /// How they are deployed.
     pub rollout: Rollout,
     /// Those of them that come from a compose project.
@@ -60,7 +60,9 @@ impl DeploymentPlan {
     ) -> Result<Self> {
         let mut plan = Self { files: definitions.hold_files(), ..Self::of(&definitions) };
         plan.apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
-        plan.files.as_ref().zip(target).map(|(files, target)| files.keep_for(target)).transpose()?;
+        if let (Some(files), Some(target)) = (&plan.files, target) {
+            files.keep_for(target)?;
+        }
         Ok(plan)
     }
 
@@ -81,7 +83,7 @@ impl DeploymentPlan {
     }
 }
 
-/// A plan that the cluster has accepted. The outer error of each wait says that another owner runs one of the services.
+/// A plan that the cluster has accepted. Each wait ends early if Docker Compose or another cluster runs one of the services.
 pub struct SentPlan<'a> {
     /// What the cluster does.
     pub change: Change,
@@ -90,44 +92,64 @@ pub struct SentPlan<'a> {
     reporter: &'a dyn Reporter,
 }
 
+/// Why a plan did not bring its services up.
+#[derive(Debug, thiserror::Error)]
+pub enum UpError {
+    /// Docker Compose or another cluster runs one of the services.
+    #[error(transparent)]
+    OtherOwner(ClientError),
+    /// The cluster has refused the plan, or its deployment has failed.
+    #[error(transparent)]
+    Deployment(ClientError),
+}
+
+impl From<UpError> for ClientError {
+    fn from(error: UpError) -> Self {
+        match error {
+            UpError::OtherOwner(error) | UpError::Deployment(error) => error,
+        }
+    }
+}
+
 impl SentPlan<'_> {
-    /// See [`wait::settled`].
-    pub async fn settled(&self, timeout: Duration) -> Result<Result<()>> {
-        self.refusals.during(wait::settled(self.services, &self.change, timeout, self.reporter)).await
+    /// Shows the progress until the services run as they should ([`wait::settled`]).
+    pub async fn settled(&self, timeout: Duration) -> Result<(), UpError> {
+        let waiting = wait::settled(self.services, &self.change, timeout, self.reporter);
+        let waited = self.refusals.during(waiting).await.map_err(UpError::OtherOwner)?;
+        waited.map_err(UpError::Deployment)
     }
 
-    /// See [`wait::with_progress`].
-    pub async fn with_progress(&self, timeout: Duration) -> Result<Result<(), DeploymentFailure>> {
-        self.refusals.during(wait::with_progress(self.services, &self.change, timeout, self.reporter)).await
+    /// Shows the progress, and outlasts crash loops until the timeout ([`wait::with_progress`]).
+    pub async fn with_progress(&self, timeout: Duration) -> Result<(), DeploymentFailure> {
+        let waiting = wait::with_progress(self.services, &self.change, timeout, self.reporter);
+        self.refusals.during(waiting).await.map_err(DeploymentFailure::OtherOwner)?
     }
 
-    /// See [`wait::with_reasons`].
-    pub async fn with_reasons(&self, timeout: Duration) -> Result<Result<(), DeploymentFailure>> {
-        self.refusals.during(wait::with_reasons(self.services, &self.change, timeout, self.reporter)).await
+    /// Prints only what the services wait for ([`wait::with_reasons`]).
+    pub async fn with_reasons(&self, timeout: Duration) -> Result<(), DeploymentFailure> {
+        let waiting = wait::with_reasons(self.services, &self.change, timeout, self.reporter);
+        self.refusals.during(waiting).await.map_err(DeploymentFailure::OtherOwner)?
     }
 }
 
 /// Sends a plan, releases the lock, and waits until the services are healthy. If nothing changed, this returns at once.
 ///
 /// # Errors
-/// The outer error says that another owner runs one of the services; the inner one, that the deployment has failed.
+/// Another owner runs one of the services, or the deployment has failed.
 pub async fn up(
     plan: &mut DeploymentPlan,
     services: &MarathonClient,
     lock: Option<ProjectLock>,
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<Result<()>> {
+) -> Result<(), UpError> {
     if plan.apps.is_empty() {
-        return Ok(plan.rollout.orphans.apply(services, timeout, reporter).await);
+        return plan.rollout.orphans.apply(services, timeout, reporter).await.map_err(UpError::Deployment);
     }
     plan.rollout.min_run = MIN_RUN_TIME;
     let sent = plan.send(services, true, timeout, reporter).await;
     drop(lock);
-    match sent {
-        Ok(sent) => sent.settled(timeout).await,
-        Err(error) => Ok(Err(error)),
-    }
+    sent.map_err(UpError::Deployment)?.settled(timeout).await
 }
 
 /// The cluster to which `mesita deploy` goes: the one that runs the project, else the one that other commands find.

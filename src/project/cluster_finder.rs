@@ -16,7 +16,6 @@ use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_node::DirectoryUse;
 use mesita_node::settings::{self, Settings};
-use serde_json::Value;
 
 use crate::cluster_search::{self, ProjectCluster};
 use crate::containers::ServiceContainer;
@@ -24,6 +23,7 @@ use crate::local::held_ports;
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::ProjectState;
 use crate::local::spawn::start_cluster;
+use crate::workload::Workload;
 use crate::{leftovers, owners, start};
 
 /// Maximum time to wait for another command, and for a cluster that starts.
@@ -103,7 +103,7 @@ impl ClusterFinder<'_> {
 
     /// Does the same as `ClusterFinder::find`, and starts a cluster in the background if there is none. Its APIs leave the
     /// ports free that `apps` need. It ends by itself unless it has a release when the caller releases the lock.
-    pub(crate) async fn find_or_start(&self, apps: &[Value]) -> Result<FoundCluster> {
+    pub(crate) async fn find_or_start(&self, apps: &[Workload]) -> Result<FoundCluster> {
         if let Some(found) = self.find().await? {
             return Ok(found);
         }

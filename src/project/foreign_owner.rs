@@ -41,7 +41,7 @@ pub enum Starter<'a> {
 pub(crate) async fn announce_replacements(definitions: &Definitions, reporter: &dyn Reporter) -> Result<()> {
     let Some(ComposeServices { project, ids }) = definitions.compose_services() else { return Ok(()) };
     let found = mesita_docker::containerizer::Reaper::default().replaceable_containers(&project).await;
-    for container in found.map_err(ClientError::new)? {
+    for container in found.map_err(ClientError::of)? {
         if ids.contains(&mesita_compose::apps::app_id(&project, &container.service)) {
             reporter.warning(&format!(
                 "{} takes over the data of the stopped container {} of Docker Compose, and removes that container",

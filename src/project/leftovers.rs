@@ -49,7 +49,7 @@ pub async fn end_killed_clusters(reaper: &Reaper, project: &Project) -> Result<K
     let Some(name) = &project.name else { return Ok(killed) };
     // The id of a task begins with that of its app.
     let task_prefix = ids::safe(&mesita_compose::apps::app_id(name, ""));
-    for node in reaper.killed_nodes_of(&task_prefix).await.map_err(ClientError::new)? {
+    for node in reaper.killed_nodes_of(&task_prefix).await.map_err(ClientError::of)? {
         if !node.is_temporary {
             killed.kept.push(node.directory);
             continue;

@@ -5,7 +5,8 @@
 //!
 //! 1. [`sources::Sources::read`] reads the compose files or the Marathon definitions.
 //! 2. For a compose project, [`start::Start::prepare`] finds its cluster, and checks that no other owner runs it.
-//! 3. [`sources::Definitions::into_apps_for`] has `mesita_images` build and pull the images, and makes apps.
+//! 3. [`sources::Definitions::into_apps_for`] has `mesita_images` build and pull the images, and makes
+//!    typed definitions ([`workload::Workload`]).
 //! 4. [`apply::DeploymentPlan::send`] sends them, and [`deployments::wait::settled`] waits for the verdict.
 //!
 //! [`run`] starts the task of `mesita run` on any node, and [`operations::PreparedRun`] that of `mesita compose run`.
@@ -18,6 +19,8 @@ pub mod compose_apps;
 pub mod containers;
 pub mod deployments;
 pub mod down;
+#[cfg(test)]
+mod fixtures_tests;
 pub mod foreign_owner;
 pub mod generated_files;
 pub mod leftovers;
@@ -36,3 +39,4 @@ pub mod start;
 pub mod volume_origin;
 pub mod volumes;
 pub mod watch;
+pub mod workload;

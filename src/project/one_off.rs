@@ -21,7 +21,7 @@ use mesita_compose::reader::model::Condition;
 use mesita_compose::reader::{self, Loaded, OneOffChanges, Project, Request};
 use mesita_docker::engine::{ReadContainers as _, is_absent};
 
-use super::release::service_name;
+use super::release::{app_id_of, service_name, set_app_id};
 use crate::containers::{ContainerChange, ProjectContainers, engine_error};
 
 /// Interval between two renewals of the lease. Two of them may get lost.
@@ -67,8 +67,8 @@ impl OneOffTask {
     /// Makes the request run this task instead of its service, which stays as it is in the cluster.
     pub fn mark(&self, apply: &mut Apply) {
         for own in apply.services.iter_mut().filter(|one| service_name(one) == self.service) {
-            own.app["id"] =
-                format!("{}-run-{}", own.app["id"].as_str().unwrap_or_default(), &self.slug[..8]).into();
+            let id = format!("{}-run-{}", app_id_of(own), &self.slug[..8]);
+            set_app_id(own, id);
             own.identity.labels.insert(compose_labels::SLUG.to_owned(), self.slug.clone());
             own.one_off = Some(self.definition.clone());
         }

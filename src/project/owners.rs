@@ -36,7 +36,7 @@ impl RunningContainer {
 pub async fn containers(project: &str) -> Result<Vec<RunningContainer>> {
     use mesita_docker::containerizer::{ContainerOwner, Reaper};
 
-    let found = Reaper::default().project_containers(project).await.map_err(ClientError::new)?;
+    let found = Reaper::default().project_containers(project).await.map_err(ClientError::of)?;
     let found = found.into_iter().map(|container| RunningContainer {
         app: mesita_compose::apps::app_id(project, &container.service),
         refusal: container.refusal(project),

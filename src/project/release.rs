@@ -22,14 +22,17 @@ use mesita_docker::engine::{Engine, find_image};
 use mesita_images::archives::ClusterArchives;
 use mesita_images::described_by_cluster;
 use mesita_os::host;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::compose_apps::{config_hash, images_of_volume_owners, mounted_files};
 use crate::containers::ServiceGraph;
 use crate::local::project_state::ProjectState;
+use crate::workload::{Workload, docker_of};
 
-/// The least that an app can reserve: processors, and memory in MiB.
-const MIN_RESERVATION: (f64, f64) = (0.001, 1.0);
+/// The smallest share of a processor that an app can reserve.
+const MIN_CPUS: f64 = 0.001;
+/// The least memory that an app can reserve.
+const MIN_MEMORY_MIB: f64 = 1.0;
 
 /// The part of a machine that the services of one request may reserve. The rest stays free for later requests and for one-off
 /// tasks, because a container that runs keeps its reservation.
@@ -71,20 +74,24 @@ pub struct ReleaseOptions {
 /// # Errors
 /// A service cannot run as an app, or the engine does not answer.
 pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply> {
-    let project = &loaded.project;
+    assemble(loaded, preview_apps(&loaded.project).await?, options).await
+}
+
+/// The apps for the images that this machine has now.
+pub(crate) async fn preview_apps(project: &Project) -> Result<Vec<Workload>> {
     let mut images = mesita_images::known(&project.name, &project.services).await;
     images.extend(images_of_volume_owners(project).await);
     let mapping = ProjectState::mapping_options(project)?;
     let mut mapped = apps::apps(project, &images, &mapping).map_err(|found| folder::problems(&found))?;
     mounted_files::preview(project, &mapping, &mut mapped);
-    assemble(loaded, mapped.apps.iter().map(|app| json!(app)).collect(), options).await
+    Ok(mapped.apps.into_iter().map(Workload::from).collect())
 }
 
 /// The request for apps that were mapped from the services of `loaded`.
 ///
 /// # Errors
 /// The engine does not describe an image.
-pub async fn assemble(loaded: &Loaded, mut apps: Vec<Value>, options: &ReleaseOptions) -> Result<Apply> {
+pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &ReleaseOptions) -> Result<Apply> {
     if options.fits_machine {
         let machine = host::detect(&loaded.project.folder);
         fit(&mut apps, f64::from(machine.cpus), machine.mem_mib as f64);
@@ -98,8 +105,7 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Value>, options: &ReleaseOp
         Some(cluster) => Box::pin(described_by_cluster(cluster, &loaded.project, false, &|_| {})).await?,
         None => BTreeMap::new(),
     };
-    let definitions =
-        apps.into_iter().map(|app| definition((&engine, &remote), loaded, &graph, app, options));
+    let definitions = apps.into_iter().map(|app| definition(&engine, &remote, loaded, &graph, app, options));
     let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
     Ok(Apply {
         services: try_join_all(definitions).await?,
@@ -113,28 +119,42 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Value>, options: &ReleaseOp
     })
 }
 
-/// The name of the service that a definition belongs to.
+/// The name of the service that a part of a request belongs to. Each app of a compose project has this label.
 pub fn service_name(definition: &ServiceDefinition) -> &str {
     definition.app["labels"][SERVICE].as_str().unwrap_or_default()
 }
 
+/// The id of the app in a part of a request. Each app has one.
+pub(crate) fn app_id_of(definition: &ServiceDefinition) -> &str {
+    definition.app["id"].as_str().unwrap_or_default()
+}
+
+/// Gives the app in a part of a request another id.
+pub(crate) fn set_app_id(definition: &mut ServiceDefinition, id: String) {
+    definition.app["id"] = id.into();
+}
+
+/// The part of the request for one service. Its `inputs` stand for what the app only names, such as the content of its image. The
+/// cluster replaces the containers whenever that text changes, so its format must stay the same from version to version.
+///
 /// `remote` has the images that the cluster has described, by service.
 async fn definition(
-    (engine, remote): (&Engine, &BTreeMap<String, ImageFacts>),
+    engine: &Engine,
+    remote: &BTreeMap<String, ImageFacts>,
     loaded: &Loaded,
     graph: &ServiceGraph,
-    mut app: Value,
+    mut app: Workload,
     options: &ReleaseOptions,
 ) -> Result<ServiceDefinition> {
-    let name = app["labels"][SERVICE].as_str().unwrap_or_default().to_owned();
+    // The cluster refuses an app without this label.
+    let name = app.label(SERVICE).unwrap_or_default().to_owned();
     let project = &loaded.project;
     let service = project.services.get(&name);
-    let labels = app.get_mut("labels").and_then(Value::as_object_mut);
-    let changed_at = labels.and_then(|labels| labels.shift_remove(FILES_CHANGED_AT));
-    let image = app["container"]["docker"]["image"].as_str().unwrap_or_default();
-    let image = match remote.get(&name).filter(|_| pin_of(image).is_none()) {
-        Some(facts) => Some(facts.id.clone()),
-        None => image_id(engine, image).await?,
+    let changed_at = app.labels_mut().remove(FILES_CHANGED_AT);
+    let image = app.as_app().and_then(docker_of).map_or("", |docker| &docker.image);
+    let image = match remote.get(&name) {
+        Some(facts) if pin_of(image).is_none() => Some(facts.id.clone()),
+        _ => image_id(engine, image).await?,
     };
     let mut inputs: Vec<String> = image.iter().cloned().collect();
     for mount in service.iter().flat_map(|service| &service.mounts) {
@@ -143,7 +163,7 @@ async fn definition(
         }
     }
     // The cluster itself knows when the secrets in its store have changed.
-    inputs.extend(changed_at.as_ref().and_then(Value::as_str).map(str::to_owned));
+    inputs.extend(changed_at);
     let extras = service.map(|service| apps::extras(&project.name, service)).unwrap_or_default();
     // The app does not show these, but only a new container gets them.
     if !extras.exposed_ports.is_empty() || extras.has_private_cgroups {
@@ -159,7 +179,7 @@ async fn definition(
     let (networks, volumes) = resources_of(project, service);
     let is_named = options.named.is_empty() || options.named.contains(&name);
     Ok(ServiceDefinition {
-        app,
+        app: app.document(),
         inputs: inputs.join(" "),
         identity: ComposeIdentity { labels, networks, volumes, has_v1_names: options.has_v1_names, extras },
         recreate: if is_named { options.recreate } else { options.recreate_dependencies },
@@ -175,7 +195,7 @@ async fn image_id(engine: &Engine, image: &str) -> Result<Option<String>> {
         return Ok(None);
     }
     let found = async { find_image(engine.client().await?, image).await }.await;
-    Ok(found.map_err(ClientError::new)?.and_then(|image| image.id))
+    Ok(found.map_err(ClientError::of)?.and_then(|image| image.id))
 }
 
 /// The networks and the volumes that the project creates for these services: their keys, by their names in the engine.
@@ -200,27 +220,34 @@ pub fn resources_of<'a>(
 }
 
 /// Makes the reservations of the apps minimal if they are too large for a machine. Docker Compose starts such a project.
-fn fit(apps: &mut [Value], cpus: f64, memory_mib: f64) {
-    let number = |value: &Value| value.as_f64().unwrap_or_default();
-    let total = |key: &str| apps.iter().map(|app| number(&app[key]) * number(&app["instances"])).sum::<f64>();
-    if total("cpus") <= cpus * MAX_MACHINE_SHARE && total("mem") <= memory_mib * MAX_MACHINE_SHARE {
+fn fit(apps: &mut [Workload], cpus: f64, memory_mib: f64) {
+    let mut total_cpus = 0.0;
+    let mut total_memory_mib = 0.0;
+    for app in apps.iter().filter_map(Workload::as_app) {
+        total_cpus += app.cpus * f64::from(app.instances);
+        total_memory_mib += app.mem * f64::from(app.instances);
+    }
+    if total_cpus <= cpus * MAX_MACHINE_SHARE && total_memory_mib <= memory_mib * MAX_MACHINE_SHARE {
         return;
     }
-    for app in apps {
-        (app["cpus"], app["mem"]) = (json!(MIN_RESERVATION.0), json!(MIN_RESERVATION.1));
+    for app in apps.iter_mut().filter_map(Workload::as_app_mut) {
+        app.cpus = MIN_CPUS;
+        app.mem = MIN_MEMORY_MIB;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures_tests::app_of;
 
     #[test]
     fn only_reservations_that_do_not_fit_become_minimal() {
-        let mut apps = [json!({ "cpus": 1.0, "mem": 32.0, "instances": 3 })];
+        let mut apps =
+            [Workload::from(app_of(&json!({ "id": "/a", "cpus": 1.0, "mem": 32.0, "instances": 3 })))];
         fit(&mut apps, 8.0, 4096.0);
-        assert_eq!(apps[0]["cpus"], 1.0);
+        assert_eq!(apps[0].document()["cpus"], 1.0);
         fit(&mut apps, 2.0, 4096.0);
-        assert_eq!(apps[0]["cpus"], 0.001);
+        assert_eq!(apps[0].document()["cpus"], 0.001);
     }
 }

@@ -15,11 +15,11 @@ use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::Loaded;
 use mesita_registry::core::{RECORDS_COPIES, RECORDS_PROJECTS};
-use serde_json::Value;
 
 use super::orphans::OrphanPolicy;
 use super::release::{self, ReleaseOptions};
 use super::sources::Definitions;
+use super::workload::{Workload, documents};
 
 /// What a deployment needs besides its apps. The default is for apps that belong to no project.
 #[derive(Clone, Debug, Default)]
@@ -55,12 +55,12 @@ impl Rollout {
     pub async fn send(
         &self,
         services: &MarathonClient,
-        apps: &[Value],
+        apps: &[Workload],
         force: bool,
         timeout: Duration,
         reporter: &dyn Reporter,
     ) -> Result<Change> {
-        check_masters_know(services, apps.iter().collect(), reporter).await?;
+        check_masters_know(services, apps, reporter).await?;
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
             let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
             let mut apply = Apply {
@@ -94,8 +94,10 @@ impl Rollout {
             return Err(ClientError::usage(problem).hint(hint));
         }
         self.orphans.apply(services, timeout, reporter).await?;
-        let change = services.deploy(apps, force, reporter).await?;
-        services.end_launch_delays(apps).await.map(|()| Change { min_run: self.min_run, ..change })
+        let documents = documents(apps);
+        let change = services.deploy(&documents, force, reporter).await?;
+        services.end_launch_delays(&documents).await?;
+        Ok(Change { min_run: self.min_run, ..change })
     }
 
     /// What the cluster would answer to [`Rollout::send`]. `None` if that would use `/v2`, which has no dry run, or if the request
@@ -103,7 +105,7 @@ impl Rollout {
     ///
     /// # Errors
     /// The cluster would refuse the apps, or does not answer.
-    pub async fn dry_run(&self, services: &MarathonClient, apps: &[Value]) -> Result<Option<Receipt>> {
+    pub async fn dry_run(&self, services: &MarathonClient, apps: &[Workload]) -> Result<Option<Receipt>> {
         let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
         match self.request(loaded, &client, apps).await {
             Ok(apply) => if_allowed(client.dry_run(&ProjectChange::Apply(apply)).await),
@@ -117,21 +119,23 @@ impl Rollout {
     async fn project_for(
         &self,
         services: &MarathonClient,
-        apps: &[Value],
+        apps: &[Workload],
     ) -> Result<Option<(&Loaded, ProjectClient)>> {
-        let has_all = |loaded: &&Loaded| apps.iter().all(|app| app["labels"][PROJECT] == loaded.project.name);
-        let Some(loaded) = self.compose.as_ref().filter(has_all) else { return Ok(None) };
+        let Some(loaded) = &self.compose else { return Ok(None) };
+        if apps.iter().any(|app| app.label(PROJECT) != Some(&loaded.project.name)) {
+            return Ok(None);
+        }
         let client = ProjectClient::new(services.target(), &loaded.project.name)?;
         Ok(client.is_supported().await?.then_some((loaded, client)))
     }
 
-    async fn request(&self, loaded: &Loaded, client: &ProjectClient, apps: &[Value]) -> Result<Apply> {
+    async fn request(&self, loaded: &Loaded, client: &ProjectClient, apps: &[Workload]) -> Result<Apply> {
         let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
         let remote = Some(client.services().target().clone()).filter(super::cluster_search::is_remote);
         let options = ReleaseOptions { goal: Goal::Settled, labels, remote, ..ReleaseOptions::default() };
         let mut apply = release::assemble(loaded, apps.to_vec(), &options).await?;
         apply.remove_all_but = self.orphans.kept_services();
-        replace_outdated(client, &mut apply).await?;
+        replace_outdated(client, apps, &mut apply).await?;
         Ok(apply)
     }
 }
@@ -142,7 +146,7 @@ impl Rollout {
 /// Replicas would run without their names and roles, or the cluster does not answer.
 pub(crate) async fn check_masters_know(
     services: &MarathonClient,
-    apps: Vec<&Value>,
+    apps: &[Workload],
     reporter: &dyn Reporter,
 ) -> Result<()> {
     let mut used = vec![
@@ -150,7 +154,7 @@ pub(crate) async fn check_masters_know(
         (backup_policy::BACKUPS, RECORDS_COPIES, "x-mesita.backup"),
         (jobs::SCHEDULE, RECORDS_PROJECTS, "x-mesita.schedule"),
     ];
-    used.retain(|(label, ..)| apps.iter().any(|app| app["labels"].get(label).is_some()));
+    used.retain(|(label, ..)| apps.iter().any(|app| app.label(label).is_some()));
     if used.is_empty() {
         return Ok(());
     }
@@ -172,16 +176,21 @@ pub fn config_files(loaded: &Loaded) -> String {
 }
 
 /// Asks for new containers for services that were deployed through `/v2`, if their image or one of their files has changed
-/// since. The cluster does not know the inputs of such a service.
+/// since. The cluster does not know the inputs of such a service. `apps` are those from which `apply` was made: unlike the request,
+/// they still say when their files changed.
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Result<()> {
-    let known = client.status().await?.unwrap_or_default().services;
-    let of_v2 = known.values().filter(|service| service.tasks.iter().any(|task| task.container.is_none()));
-    let apps = || apply.services.iter().map(|service| &service.app);
-    let of_v2: Vec<Value> =
-        of_v2.filter_map(|service| apps().find(|app| app["id"] == service.app_id)).cloned().collect();
+pub(crate) async fn replace_outdated(
+    client: &ProjectClient,
+    apps: &[Workload],
+    apply: &mut Apply,
+) -> Result<()> {
+    let Some(status) = client.status().await? else { return Ok(()) };
+    // Only a release names the containers of its tasks.
+    let of_v2 =
+        status.services.values().filter(|service| service.tasks.iter().any(|task| task.container.is_none()));
+    let of_v2 = documents(of_v2.filter_map(|service| apps.iter().find(|app| app.id() == service.app_id)));
     if of_v2.is_empty() {
         return Ok(());
     }
@@ -189,7 +198,9 @@ pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Resu
     let mut outdated = services.apps_with_rebuilt_images(&of_v2, &list).await?;
     outdated.extend(services.apps_with_changed_files(&of_v2, &list).await?);
     for service in &mut apply.services {
-        if service.recreate == Recreate::IfChanged && outdated.iter().any(|id| service.app["id"] == *id) {
+        if service.recreate == Recreate::IfChanged
+            && outdated.iter().any(|id| id == release::app_id_of(service))
+        {
             service.recreate = Recreate::Always;
         }
     }

@@ -15,9 +15,7 @@ use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::PullPolicy;
 use mesita_compose::reader::{Loaded, Request, read_document};
-use mesita_definitions::is_pod_document;
 use mesita_images::archives::ClusterArchives;
-use serde_json::Value;
 
 use super::compose_apps::apps as apps_of_compose;
 use super::generated_files::GeneratedFiles;
@@ -25,6 +23,7 @@ use super::orphans::OrphanPolicy;
 use super::selection::select;
 use super::shipment::Shipment;
 use super::volumes::TemporaryVolumes;
+use super::workload::Workload;
 use super::{app_files, cluster_search, shipment};
 use crate::local::project_state::ProjectState;
 
@@ -46,7 +45,7 @@ pub struct Sources {
 #[derive(Clone)]
 pub struct Definitions {
     /// Apps and pods from Marathon definitions.
-    pub marathon: Vec<Value>,
+    pub marathon: Vec<Workload>,
     /// The compose project. Disabled services and those that the user did not choose are not among its services.
     pub compose: Option<Loaded>,
     /// Whether images are built although the engine has them.
@@ -224,10 +223,8 @@ impl Definitions {
     }
 
     /// Takes the pods away from the definitions.
-    pub fn take_pods(&mut self) -> Vec<Value> {
-        let (pods, apps) = std::mem::take(&mut self.marathon).into_iter().partition(is_pod_document);
-        self.marathon = apps;
-        pods
+    pub fn take_pods(&mut self) -> Vec<Workload> {
+        self.marathon.extract_if(.., |workload| matches!(workload, Workload::Pod(_))).collect()
     }
 
     /// The Marathon definitions that the user named.
@@ -276,7 +273,7 @@ impl Definitions {
         mut self,
         target: Option<&Target>,
         reporter: &dyn Reporter,
-    ) -> Result<Vec<Value>> {
+    ) -> Result<Vec<Workload>> {
         let archives = match target {
             Some(target) => ClusterArchives::of(target).await?,
             None => None,
@@ -296,7 +293,7 @@ impl Definitions {
         let mut apps = Box::pin(self.apps(remote, reporter)).await?;
         let mut shipment = Shipment::new(archives, target, project.as_ref(), reporter).await?;
         for app in &mut apps {
-            Box::pin(shipment.adapt(app, None)).await?;
+            Box::pin(shipment.adapt(app)).await?;
         }
         shipment.finish().iter().for_each(|warning| reporter.warning(warning));
         Ok(apps)
@@ -306,19 +303,24 @@ impl Definitions {
     ///
     /// # Errors
     /// An image cannot be had, or a service cannot run as an app.
-    pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Value>> {
+    pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Workload>> {
         self.apps(None, reporter).await
     }
 
-    async fn apps(self, remote: Option<&ClusterArchives>, reporter: &dyn Reporter) -> Result<Vec<Value>> {
+    async fn apps(self, remote: Option<&ClusterArchives>, reporter: &dyn Reporter) -> Result<Vec<Workload>> {
         let mut apps = self.marathon;
-        app_files::warnings(&apps).iter().for_each(|warning| reporter.warning(warning));
+        for app in &apps {
+            for warning in app_files::warnings(&app.spec()?) {
+                reporter.warning(&warning);
+            }
+        }
         if let Some(loaded) = self.compose {
-            apps.extend(apps_of_compose(loaded, self.rebuild, remote, reporter).await?);
+            let services = apps_of_compose(loaded, self.rebuild, remote, reporter).await?;
+            apps.extend(services.into_iter().map(Workload::from));
         }
         let mut ids = BTreeSet::new();
-        match apps.iter().find(|app| !ids.insert(app["id"].as_str())) {
-            Some(twin) => Err(ClientError::usage(format!("the app {} is defined twice", twin["id"]))),
+        match apps.iter().find(|app| !ids.insert(app.id())) {
+            Some(twin) => Err(ClientError::usage(format!("the app {:?} is defined twice", twin.id()))),
             None => Ok(apps),
         }
     }

@@ -2,6 +2,7 @@
 //! remove them from their Docker engines. Also the volumes that end with a temporary cluster ([`TemporaryVolumes`]).
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use futures_util::future::join_all;
 use futures_util::stream;
@@ -19,7 +20,9 @@ use mesita_client::services::state::Service;
 use mesita_client::services::volumes::{self, ListedVolume, UnusedVolume};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_definitions::AppSpec;
-use serde_json::Value;
+use serde::Deserialize;
+
+use crate::workload::{Workload, docker_of_mut};
 
 /// Number of agents that `down` asks at the same time for volumes that the cluster does not list.
 const CONCURRENT_SEARCHES: usize = 16;
@@ -44,13 +47,20 @@ impl ProjectVolumes {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn of(services: MarathonClient, list: &[Service]) -> Result<Self> {
+    pub async fn of(services: MarathonClient, list: &[Service], reporter: &dyn Reporter) -> Result<Self> {
         let (mut unnamed, mut named) = (BTreeSet::new(), BTreeSet::new());
         for service in list {
             // The service may have been removed meanwhile.
             let Some(definition) = if_found(services.definition(&service.id).await)? else { continue };
-            unnamed.extend(unnamed_volumes(&definition));
-            named.extend(named_volumes(&definition));
+            named.extend(named_volumes(marathon::Parameter::all_of(&definition)));
+            match AppSpec::of_document(&definition) {
+                Ok(app) => unnamed.extend(unnamed_volumes(&app)),
+                // The user must be able to remove a service with a damaged definition.
+                Err(error) => reporter.warning(&format!(
+                    "the anonymous volumes of {} may stay, because its definition cannot be read: {error}",
+                    service.name
+                )),
+            }
         }
         Ok(Self { services, unnamed, named })
     }
@@ -138,6 +148,14 @@ pub struct TemporaryVolumes {
     id: String,
 }
 
+/// The part of the variable `MESITA_READY` that identifies the cluster of `mesita with`.
+#[derive(Deserialize)]
+struct ParentCluster {
+    /// The URLs of its masters.
+    masters: Vec<String>,
+    data_dir: PathBuf,
+}
+
 impl TemporaryVolumes {
     /// Those of the cluster with this data directory.
     pub fn in_directory(data_dir: &std::path::Path) -> Self {
@@ -146,29 +164,26 @@ impl TemporaryVolumes {
 
     /// Those of the target, if it is the cluster of a `mesita with` that runs this command.
     pub(crate) fn of_parent(target: &Target) -> Option<Self> {
-        let ready: Value = serde_json::from_str(&std::env::var("MESITA_READY").ok()?).ok()?;
-        let mut masters = ready["masters"].as_array()?.iter().filter_map(Value::as_str);
-        let own = Self::in_directory(ready["data_dir"].as_str()?.as_ref());
-        masters.any(|base| target.is_at(&Target::at(base))).then_some(own)
+        // Without the variable, or with another content, no `mesita with` has started this command.
+        let parent: ParentCluster = serde_json::from_str(&std::env::var("MESITA_READY").ok()?).ok()?;
+        if !parent.masters.iter().any(|base| target.is_at(&Target::at(base))) {
+            return None;
+        }
+        Some(Self::in_directory(&parent.data_dir))
     }
 
     /// Gives the apps volumes that no other cluster has.
-    pub fn give_to(&self, apps: &mut [Value]) {
-        let own = |flag: &Value| {
-            let flag: marathon::Parameter = serde_json::from_value(flag.clone()).ok()?;
-            let Parameter::Mount(mut mount) = flag.parsed()? else { return None };
-            let MountSource::Volume { name: Some(name), labels, .. } = &mut mount.source else { return None };
-            labels.get(SERVICE)?;
-            *name = format!("{name}_{}", self.id);
-            let label = self.label();
-            labels.extend(label.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())));
-            Some(Parameter::Mount(mount).to_flag().1)
-        };
-        let lists =
-            apps.iter_mut().filter_map(|app| app.pointer_mut("/container/docker/parameters")?.as_array_mut());
-        for parameter in lists.flatten() {
-            if let Some(value) = own(parameter) {
-                parameter["value"] = value.into();
+    pub fn give_to(&self, apps: &mut [Workload]) {
+        let containers = apps.iter_mut().filter_map(Workload::as_app_mut).filter_map(docker_of_mut);
+        for flag in containers.flat_map(|docker| &mut docker.parameters) {
+            // Only anonymous volumes have the label of their service.
+            if let Some(Parameter::Mount(mut mount)) = flag.parsed()
+                && let MountSource::Volume { name: Some(name), labels, .. } = &mut mount.source
+                && labels.contains_key(SERVICE)
+            {
+                *name = format!("{name}_{}", self.id);
+                labels.insert(TEMPORARY_LABEL.to_owned(), self.id.clone());
+                flag.value = Parameter::Mount(mount).to_flag().1;
             }
         }
     }
@@ -209,22 +224,26 @@ pub async fn unused_with_label(label: &str) -> Result<Vec<String>> {
 /// # Errors
 /// A container uses one of them. The others are removed nevertheless.
 pub async fn remove_from_engine(names: &[String]) -> Result<Vec<String>> {
-    mesita_docker::containerizer::Reaper::default().remove_volumes(names).await.map_err(ClientError::new)
+    mesita_docker::containerizer::Reaper::default().remove_volumes(names).await.map_err(ClientError::of)
 }
 
 /// The volumes of an app that its compose file names and creates.
-fn named_volumes(definition: &Value) -> Vec<String> {
-    let name = |parameter: Parameter| {
-        let Parameter::Mount(mount) = parameter else { return None };
-        let MountSource::Volume { name, labels, .. } = mount.source else { return None };
-        name.filter(|_| labels.contains_key(PROJECT) && !labels.contains_key(SERVICE))
-    };
-    marathon::Parameter::all_of(definition).filter_map(name).collect()
+fn named_volumes(parameters: impl Iterator<Item = Parameter>) -> Vec<String> {
+    let mut names = Vec::new();
+    for parameter in parameters {
+        if let Parameter::Mount(mount) = parameter
+            && let MountSource::Volume { name: Some(name), labels, .. } = mount.source
+            && labels.contains_key(PROJECT)
+            && !labels.contains_key(SERVICE)
+        {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// The names of the volumes that only the instances of an app have, because its compose file gives them no name.
-fn unnamed_volumes(definition: &Value) -> Vec<String> {
-    let Ok(app) = AppSpec::of_document(definition) else { return Vec::new() };
+fn unnamed_volumes(app: &AppSpec) -> Vec<String> {
     // A stopped app has the volumes of its last instances. At least the first one had some.
     let numbers = 1..=u32::try_from(app.instances()).unwrap_or(u32::MAX).max(1);
     numbers.flat_map(|number| app.own_volumes_of_instance(number)).collect()
@@ -250,6 +269,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::fixtures_tests::{RecordingReporter, app_of, serve};
 
     #[test]
     fn volumes_without_a_name_are_searched_where_the_cluster_does_not_list_them() {
@@ -274,13 +294,27 @@ mod tests {
                 mount("type=volume,source=shop_logs,target=/logs,volume-label=mesita/project=shop"),
             ] } } })
         };
-        assert_eq!(unnamed_volumes(&definition(2)), ["shop_db_1a", "shop_db_1a_2"]);
-        assert_eq!(named_volumes(&definition(2)), ["shop_logs"]);
+        let definition = |instances| Workload::from(app_of(&definition(instances)));
+        let unnamed = |app: &Workload| unnamed_volumes(&app.spec().expect("an app"));
+        let named = |app: &Workload| named_volumes(app.spec().expect("an app").parameters().cloned());
+        assert_eq!(unnamed(&definition(2)), ["shop_db_1a", "shop_db_1a_2"]);
+        assert_eq!(named(&definition(2)), ["shop_logs"]);
         let mut apps = [definition(1)];
         TemporaryVolumes { id: "2b".to_owned() }.give_to(&mut apps);
-        assert_eq!(unnamed_volumes(&apps[0]), ["shop_db_1a_2b"]);
-        assert_eq!(named_volumes(&apps[0]), ["shop_logs"]);
-        assert_eq!(unnamed_volumes(&definition(0)), ["shop_db_1a"], "the service was stopped before");
-        assert!(unnamed_volumes(&json!({ "id": "/shop/web", "cmd": "serve" })).is_empty());
+        assert_eq!(unnamed(&apps[0]), ["shop_db_1a_2b"]);
+        assert_eq!(named(&apps[0]), ["shop_logs"]);
+        assert_eq!(unnamed(&definition(0)), ["shop_db_1a"], "the service was stopped before");
+        assert!(unnamed(&app_of(&json!({ "id": "/shop/web", "cmd": "serve" })).into()).is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_user_hears_that_the_volumes_of_a_damaged_definition_may_stay() {
+        let answer = async || json!({ "app": { "id": "/shop/db", "cpus": "many" } }).to_string();
+        let services = serve(axum::Router::new().fallback(answer)).await;
+        let reporter = RecordingReporter::default();
+        let list = [Service::from_json(&json!({ "id": "/shop/db" }))];
+        ProjectVolumes::of(services, &list, &reporter).await.expect("the removal goes on");
+        let warnings = reporter.warnings();
+        assert!(matches!(&warnings[..], [only] if only.contains("db may stay")), "{warnings:?}");
     }
 }

@@ -73,7 +73,7 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
     if !arguments.detach {
         let mut interrupt = signals::Interrupt::install()?;
         tokio::select! {
-            waited = sent.settled(arguments.timeout) => waited??,
+            waited = sent.settled(arguments.timeout) => waited?,
             () = interrupt.wait() => {
                 printer.note(&format!("the deployment {} goes on; `mesita ps` shows it", change.deployment));
                 return Ok(Exit::Command(130));

@@ -99,7 +99,7 @@ impl<'a> ScaledSet<'a> {
         } else {
             let definitions = Box::pin(self.definitions(count, global)).await?;
             let mut plan = DeploymentPlan::new(definitions, Some(services.target()), &printer).await?;
-            plan.apps.retain(|app| app["id"].as_str().is_some_and(|id| self.has_id(id)));
+            plan.apps.retain(|app| self.has_id(app.id()));
             plan.send(services, arguments.force, arguments.timeout, &printer).await?.change
         };
         if !arguments.detach {

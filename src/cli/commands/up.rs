@@ -83,9 +83,9 @@ async fn start_in_background(
         deployed = Box::pin(apply::up(&mut plan, &cluster.services, lock, timeout, &printer)) => deployed,
         () = interrupt.wait() => return Ok(interrupted(printer)),
     };
-    if deployed.is_err() {
+    if matches!(deployed, Err(apply::UpError::OtherOwner(_))) {
         cluster.discard(&project, timeout, &printer).await?;
     }
-    deployed??;
+    deployed?;
     printer.report(&started(&project, &cluster.services).await?).map(|()| Exit::Ok)
 }

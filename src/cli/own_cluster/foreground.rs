@@ -165,26 +165,29 @@ async fn serve(target: &Target, content: Content, ready_info: Value, global: &Gl
     // A program that reads JSON gets either the ready line or a failure event.
     if printer.is_json() {
         let error = match sent.with_progress(DEPLOY_TIMEOUT).await {
-            Ok(Ok(())) => {
+            Ok(()) => {
                 printer.data(&[ready_info.to_string()])?;
                 return streaming.await;
             }
-            Ok(Err(failure)) => explain(failure).await,
-            Err(refusal) => refusal,
+            Err(failure) => explain(failure).await,
         };
         printer.data(&[failed_event(&error)])?;
         return Err(error);
     }
     // A person sees the logs while the deployment is still under way.
-    if sent.with_progress(PROGRESS_ONLY_PERIOD).await?.is_ok() {
-        printer.data(&addresses(&services).await?)?;
-        return streaming.await;
+    match sent.with_progress(PROGRESS_ONLY_PERIOD).await {
+        Ok(()) => {
+            printer.data(&addresses(&services).await?)?;
+            return streaming.await;
+        }
+        Err(DeploymentFailure::OtherOwner(refusal)) => return Err(refusal),
+        Err(_) => printer.note("not everything is healthy yet; the logs so far:"),
     }
-    printer.note("not everything is healthy yet; the logs so far:");
     let waiting = async {
         let rest = DEPLOY_TIMEOUT.saturating_sub(PROGRESS_ONLY_PERIOD);
-        match sent.with_reasons(rest).await? {
+        match sent.with_reasons(rest).await {
             Ok(()) => printer.data(&addresses(&services).await?)?,
+            Err(DeploymentFailure::OtherOwner(refusal)) => return Err(refusal),
             // A change of the definitions took its place.
             Err(DeploymentFailure::Undone(_)) if is_watched => {}
             Err(failure) => printer.error(&explain(failure).await),

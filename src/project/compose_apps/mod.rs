@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::docker::OtherContainer;
+use mesita_api::marathon::App;
 use mesita_client::local::folder;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::{self, ImageFacts, RequiredThing, Requirement};
@@ -13,7 +14,6 @@ use mesita_docker::engine::{
 };
 use mesita_images::archives::ClusterArchives;
 use mesita_images::{ImageEvent, ImageRequest, described_by_cluster, known, prepare};
-use serde_json::Value;
 
 use crate::local::project_state::ProjectState;
 
@@ -29,7 +29,7 @@ pub async fn apps(
     rebuild: bool,
     remote: Option<&ClusterArchives>,
     reporter: &dyn Reporter,
-) -> Result<Vec<Value>> {
+) -> Result<Vec<App>> {
     let mut compose = loaded.project;
     let options = ProjectState::mapping_options(&compose)?;
     // Mistakes and warnings that do not depend on the images come first: an ignored key may be why a build fails.
@@ -73,7 +73,7 @@ pub async fn apps(
     // The volumes and networks of this machine say nothing about those of others.
     let kept = match remote {
         Some(_) => Vec::new(),
-        None => kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::new)?,
+        None => kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::of)?,
     };
     let mut mapped = apps::apps(&compose, &images, &options).map_err(|found| folder::problems(&found))?;
     let late = summaries(mapped.warnings.iter().filter(|warning| !early.warnings.contains(warning)));
@@ -81,7 +81,7 @@ pub async fn apps(
     mapped.requirements.retain(|one| remote.is_none() || matches!(one.thing, RequiredThing::HostPath(_)));
     check_requirements(&engine, &mapped.requirements).await?;
     Box::pin(mounted_files::write(&engine, &compose, &options, &mut mapped)).await?;
-    mapped.apps.iter().map(|app| serde_json::to_value(app).map_err(ClientError::of)).collect()
+    Ok(mapped.apps)
 }
 
 /// What the images say of the services that are left alone, but whose volumes others mount (`volumes_from`).
@@ -148,10 +148,10 @@ async fn check_requirements(engine: &Engine, requirements: &[Requirement]) -> Re
             RequiredThing::HostPath(host_path) if !host_path.exists() => {
                 format!("{} does not exist", host_path.display())
             }
-            RequiredThing::Volume(name) if !has_volume(engine, name).await.map_err(ClientError::new)? => {
+            RequiredThing::Volume(name) if !has_volume(engine, name).await.map_err(ClientError::of)? => {
                 format!("external volume {name:?} not found; create it with `docker volume create {name}`")
             }
-            RequiredThing::Network(name) if !has_network(engine, name).await.map_err(ClientError::new)? => {
+            RequiredThing::Network(name) if !has_network(engine, name).await.map_err(ClientError::of)? => {
                 format!(
                     "network {name} declared as external, but could not be found; create it with `docker network create {name}`"
                 )

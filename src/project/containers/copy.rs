@@ -43,14 +43,14 @@ pub async fn copy_out<Written: Future<Output = Result<()>>>(
 ) -> Result<()> {
     // The root has no name.
     let source = if source.trim_end_matches('/').is_empty() { "/." } else { source };
-    let mut found = (source.to_owned(), task.file_kind(source).await.map_err(ClientError::new)?);
+    let mut found = (source.to_owned(), task.file_kind(source).await.map_err(ClientError::of)?);
     if follow_link {
         found = follow(task, source).await?;
     }
     let (path, Some(kind)) = found else {
         return Err(ClientError::not_found(format!("the instance has no file {source}")));
     };
-    let mut archive = task.read_files(&path).await.map_err(ClientError::new)?;
+    let mut archive = task.read_files(&path).await.map_err(ClientError::of)?;
     if destination == "-" {
         while let Some(chunk) = archive.next().await {
             write(chunk.map_err(ClientError::of)?.into()).await?;
@@ -109,7 +109,7 @@ pub async fn copy_in(
             return Err(no_directory(&destination));
         }
         let archive = read_archive(tokio::io::stdin(), CHUNK_BYTES);
-        return task.write_files(&destination, archive).await.map_err(ClientError::new);
+        return task.write_files(&destination, archive).await.map_err(ClientError::of);
     }
     let unreadable = |error: io::Error| ClientError::new(format!("{source} cannot be read: {error}"));
     let mut path = PathBuf::from(source);
@@ -127,14 +127,14 @@ pub async fn copy_in(
         None if !is_directory && destination.ends_with('/') => return Err(no_directory(&destination)),
         _ => (parent(&destination), last_part(&destination)),
     };
-    task.write_files(directory, pack(path, name.into())).await.map_err(ClientError::new)
+    task.write_files(directory, pack(path, name.into())).await.map_err(ClientError::of)
 }
 
 /// Resolves symbolic links in the files of a task. Returns the final path, and the kind of the file if it exists.
 async fn follow(task: &dyn RunningTask, path: &str) -> Result<(String, Option<FileKind>)> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
-        match task.file_kind(&path).await.map_err(ClientError::new)? {
+        match task.file_kind(&path).await.map_err(ClientError::of)? {
             Some(FileKind::Link(target)) if target.starts_with('/') => path = target,
             Some(FileKind::Link(target)) => path = format!("{}/{target}", parent(&path)),
             kind => return Ok((path, kind)),

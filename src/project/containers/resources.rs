@@ -113,7 +113,7 @@ impl ProjectContainers {
     /// # Errors
     /// The engine does not answer.
     pub async fn has_outdated_volume(&self, volume: &Volume) -> Result<bool> {
-        let existing = ExistingVolume::find(&self.client, &volume.name).await.map_err(ClientError::new)?;
+        let existing = ExistingVolume::find(&self.client, &volume.name).await.map_err(ClientError::of)?;
         let wanted = VolumeSettings::new(volume.driver.clone(), volume.driver_options.clone());
         Ok(existing.is_some_and(|existing| {
             let has = |(label, value): (&str, &String)| existing.labels.get(label) == Some(value);

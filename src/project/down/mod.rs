@@ -252,7 +252,7 @@ async fn stop_in_shared_cluster(
         list = kept;
     }
     consent.for_services(services, &list).await?;
-    let volumes = ProjectVolumes::of(services.clone(), &list).await?;
+    let volumes = ProjectVolumes::of(services.clone(), &list, reporter).await?;
     stop::delete_project(services, Some(name), &list, options.timeout, reporter).await?;
     Ok(DownOutcome {
         stopped: shown(&list, Some(name)),
@@ -308,7 +308,7 @@ async fn clean_up(
         state.remove(is_used)?;
     }
     if let Some(name) = project.name.as_ref().filter(|_| outcome.other_owner.is_none()) {
-        outcome.removed = reaper.remove_project_volumes(name, false).await.map_err(ClientError::new)?;
+        outcome.removed = reaper.remove_project_volumes(name, false).await.map_err(ClientError::of)?;
         if !is_used
             && !outcome.has_orphans
             && let Err(problem) = reaper.free_release_images(name).await

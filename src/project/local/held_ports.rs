@@ -7,26 +7,26 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpListener};
 
 use mesita_api::config::NodeConfig;
-use mesita_definitions::{AppSpec, UnknownKeys, read};
 use mesita_node::may_use_port;
-use serde_json::Value;
+
+use crate::workload::Workload;
 
 /// Takes the host ports that the apps need and that the APIs of a cluster with this configuration could use. Dropping
 /// the result frees the ports: do that after the cluster has started, and before its services do.
-pub fn hold(apps: &[Value], config: &NodeConfig) -> Vec<TcpListener> {
+pub fn hold(apps: &[Workload], config: &NodeConfig) -> Vec<TcpListener> {
     // If another program has a port, the cluster cannot take it either.
     let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
     contested_ports(apps, config).into_iter().filter_map(bind).collect()
 }
 
 /// The host ports that the apps need and that the APIs could use.
-fn contested_ports(apps: &[Value], config: &NodeConfig) -> BTreeSet<u16> {
+fn contested_ports(apps: &[Workload], config: &NodeConfig) -> BTreeSet<u16> {
     let dns = config.dns.as_ref().map(|dns| dns.listen);
     let listeners: Vec<_> = [config.master, config.agent, config.marathon].into_iter().chain(dns).collect();
     let mut ports = BTreeSet::new();
-    // The cluster reports definitions that cannot be read.
-    for app in apps.iter().filter_map(|app| read(app, UnknownKeys::Ignore).ok()) {
-        let spec = AppSpec::new(app);
+    for app in apps {
+        // The cluster refuses a pod that is not valid, and says why.
+        let Ok(spec) = app.spec() else { continue };
         let needed = spec.fixed_ports().filter_map(|port| u16::try_from(port.number).ok());
         ports.extend(needed.filter(|port| listeners.iter().any(|listen| may_use_port(*listen, *port))));
     }
@@ -36,20 +36,22 @@ fn contested_ports(apps: &[Value], config: &NodeConfig) -> BTreeSet<u16> {
 #[cfg(test)]
 mod tests {
     use mesita_api::config::{MARATHON_PORT, MASTER_PORT};
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::fixtures_tests::app_of;
 
-    fn app(ports: &[u16]) -> Value {
+    fn app(ports: &[u16]) -> Workload {
         let mappings: Vec<Value> =
             ports.iter().map(|port| json!({ "containerPort": 80, "hostPort": port })).collect();
         let container = json!({ "type": "DOCKER", "docker": { "image": "x" }, "portMappings": mappings });
-        json!({ "id": "/a", "networks": [{ "mode": "container/bridge" }], "container": container })
+        let app = json!({ "id": "/a", "networks": [{ "mode": "container/bridge" }], "container": container });
+        app_of(&app).into()
     }
 
     #[test]
     fn apis_leave_the_ports_of_services_free() {
-        let apps = [app(&[80, MARATHON_PORT + 1, 31_000]), app(&[0, MASTER_PORT]), json!({ "id": 1 })];
+        let apps = [app(&[80, MARATHON_PORT + 1, 31_000]), app(&[0, MASTER_PORT]), app(&[])];
         let mut config = NodeConfig::local();
         assert_eq!(contested_ports(&apps, &config), BTreeSet::from([MASTER_PORT, MARATHON_PORT + 1]));
         // An API cannot give way if the user chose its port.
@@ -65,5 +67,15 @@ mod tests {
         config.marathon.address.set_port(port);
         assert_eq!(contested_ports(&[app(&[port])], &config), BTreeSet::from([port]));
         assert!(hold(&[app(&[port])], &config).is_empty());
+    }
+
+    #[test]
+    fn apis_leave_the_ports_of_pods_free() {
+        let endpoint = json!({ "name": "web", "hostPort": MARATHON_PORT, "protocol": ["tcp"] });
+        let container =
+            json!({ "name": "a", "exec": { "command": { "shell": "x" } }, "endpoints": [endpoint] });
+        let pod =
+            mesita_definitions::read_pod(&json!({ "id": "/duo", "containers": [container] })).expect("a pod");
+        assert_eq!(contested_ports(&[pod.into()], &NodeConfig::local()), BTreeSet::from([MARATHON_PORT]));
     }
 }

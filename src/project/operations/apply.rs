@@ -30,6 +30,7 @@ use crate::local::project_lock::ProjectLock;
 use crate::release::{self, ReleaseOptions};
 use crate::selection::{check_container_names, select};
 use crate::sources::Definitions;
+use crate::workload::Workload;
 use crate::{cluster_search, rollout, start, volume_origin};
 
 /// What a command asks for. The default brings all enabled services up to date, and starts them.
@@ -61,6 +62,8 @@ pub struct PreparedApply<'a> {
     graph: ServiceGraph,
     /// The request.
     pub apply: Apply,
+    /// The apps from which the request was made.
+    apps: Vec<Workload>,
     /// The secrets and configs that its services mount.
     files: Option<GeneratedFiles>,
     /// A service without a health check for whose health others would wait. These are not in the request.
@@ -127,16 +130,17 @@ impl<'a> PreparedApply<'a> {
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
         options.release.remote = target.cloned().filter(cluster_search::is_remote);
         options.release.labels.extend(file_labels(&options.env_files, &loaded));
-        let (apply, files) = if session.is_dry_run {
-            (Box::pin(release::preview(&loaded, &options.release)).await?, None)
+        let mut files = None;
+        let apps = if session.is_dry_run {
+            Box::pin(release::preview_apps(&loaded.project)).await?
         } else {
             let definitions = Definitions::of_compose(loaded.clone(), options.release.rebuilds);
-            let files = definitions.hold_files();
-            let apps = Box::pin(definitions.into_apps_for(target, session.reporter)).await?;
-            (Box::pin(release::assemble(&loaded, apps, &options.release)).await?, files)
+            files = definitions.hold_files();
+            Box::pin(definitions.into_apps_for(target, session.reporter)).await?
         };
+        let apply = Box::pin(release::assemble(&loaded, apps.clone(), &options.release)).await?;
         let graph = ServiceGraph::of_project(&loaded.project);
-        Ok(Self { session, options, loaded, engine, project, graph, apply, files, unchecked })
+        Ok(Self { session, options, loaded, engine, project, graph, apply, apps, files, unchecked })
     }
 
     /// Sends the request, and reports the progress until the release has reached its goal.
@@ -191,9 +195,8 @@ impl<'a> PreparedApply<'a> {
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
         let mut apply = self.apply.clone();
-        let apps = apply.services.iter().map(|service| &service.app).collect();
-        Box::pin(rollout::check_masters_know(client.services(), apps, self.session.reporter)).await?;
-        Box::pin(rollout::replace_outdated(client, &mut apply)).await?;
+        Box::pin(rollout::check_masters_know(client.services(), &self.apps, self.session.reporter)).await?;
+        Box::pin(rollout::replace_outdated(client, &self.apps, &mut apply)).await?;
         let change = ProjectChange::Apply(apply);
         let mut follower = Follower::send(self.session, client, &self.engine, &self.graph, &change).await?;
         drop(lock);
@@ -255,8 +258,7 @@ impl<'a> PreparedApply<'a> {
         if containers.is_empty() {
             volume_origin::take_over(&definitions, session.reporter).await?;
         }
-        let apps: Vec<_> = self.apply.services.iter().map(|service| service.app.clone()).collect();
-        let found = Box::pin(finder.find_or_start(&apps)).await?;
+        let found = Box::pin(finder.find_or_start(&self.apps)).await?;
         Box::pin(start::take_over(&found.cluster, &definitions, session.cluster, session.reporter)).await?;
         self.files.iter().try_for_each(|files| files.keep_for(&found.cluster.target))?;
         Ok(Some(found))

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use mesita_api::docker::OtherContainer;
 use mesita_api::projects::{ProjectStatus, TaskStatus};
+use mesita_api::task_labels::SERVICE;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::model::{Condition, HealthTest, NetworkMode, Service, SharedNamespace};
 use mesita_compose::reader::{Loaded, Project};
 
 use crate::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
-use crate::release::{self, ReleaseOptions};
+use crate::release;
 use crate::selection::select;
 
 /// Time after the start in which the exit of a dependency is the better explanation than its missing health check.
@@ -81,9 +82,10 @@ pub(super) async fn without_unchecked(
         return Ok(None);
     }
     // Their images may have one.
-    for service in Box::pin(release::preview(loaded, &ReleaseOptions::default())).await?.services {
-        if service.app["healthChecks"].get(0).is_some() {
-            unchecked.remove(release::service_name(&service));
+    for workload in Box::pin(release::preview_apps(&loaded.project)).await? {
+        let has_check = workload.as_app().is_some_and(|app| !app.health_checks.is_empty());
+        if has_check && let Some(name) = workload.label(SERVICE) {
+            unchecked.remove(name);
         }
     }
     let (mut blocked, mut blamed) = (BTreeSet::new(), None);

@@ -189,7 +189,7 @@ async fn doomed_resources(
         );
     }
     for image in images {
-        let Some(found) = find_image(&existing.engine.client, &image).await.map_err(ClientError::new)? else {
+        let Some(found) = find_image(&existing.engine.client, &image).await.map_err(ClientError::of)? else {
             continue;
         };
         let tagged = format!("{image}:latest");

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use mesita_api::marathon::{App, EnvValue, Parameter};
 use mesita_api::one_off::task_definition;
 use mesita_api::task_labels::PROJECT;
 use mesita_api::tasks::SPOOL_VARIABLE;
@@ -16,106 +17,124 @@ use mesita_client::services::instances;
 use mesita_client::services::names::service_of;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Exit, Reporter, Result};
-use serde_json::{Value, json};
+use mesita_definitions::{ReadError, UnknownKeys, read};
+use serde_json::json;
 
 use super::task::{InputSetup, Placement, SingleTask, TaskOptions};
 use crate::one_off::hold_lease;
+use crate::workload::{docker_of, docker_of_mut};
 
 /// Interval between two questions about the state of the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of these questions between two questions why the task does not start.
 const POLLS_PER_EXPLANATION: u32 = 10;
 
+/// The definition of a service that runs in a cluster.
+///
+/// # Errors
+/// The cluster does not answer, or this version cannot read the definition.
+pub async fn deployed(services: &MarathonClient, id: &str) -> Result<App> {
+    read(&services.definition(id).await?, UnknownKeys::Ignore).map_err(|error| unreadable(id, &error))
+}
+
 /// Makes the definition of the one-off task that the options ask for.
-pub fn task_of(service: &Value, options: &TaskOptions) -> Value {
-    let mut app = definition(service, rand::random(), options.command.clone(), &options.variables);
+///
+/// # Errors
+/// The master would not take the result for an app.
+pub fn task_of(service: &App, options: &TaskOptions) -> Result<App> {
+    let mut app = definition(service, rand::random(), options.command.clone(), &options.variables)?;
     if options.keeps_ports {
         keep_ports(service, &mut app);
     }
     if options.keeps_names {
         keep_parameters(service, &mut app, &["network", "net"]);
     }
-    for (key, amount) in [("cpus", options.cpus), ("mem", options.mem)] {
-        if let Some(amount) = amount {
-            app[key] = amount.into();
-        }
-    }
-    app
+    app.cpus = options.cpus.unwrap_or(app.cpus);
+    app.mem = options.mem.unwrap_or(app.mem);
+    Ok(app)
 }
 
 /// Gives the task the ports that `service` has on the host.
-fn keep_ports(service: &Value, app: &mut Value) {
-    if let Some(mappings) = service.pointer("/container/portMappings") {
-        app["container"]["portMappings"] = mappings.clone();
+fn keep_ports(service: &App, app: &mut App) {
+    if let (Some(of_service), Some(of_task)) = (&service.container, &mut app.container) {
+        of_task.port_mappings.clone_from(&of_service.port_mappings);
     }
     keep_parameters(service, app, &["publish", "p"]);
 }
 
 /// Gives the task these flags of `docker run` as `service` has them.
-fn keep_parameters(service: &Value, app: &mut Value, keys: &[&str]) {
-    let is_kept = |one: &Value| keys.iter().any(|key| one["key"] == *key);
-    let given = service.pointer("/container/docker/parameters").and_then(Value::as_array);
-    if let Some(own) = parameters_of(app) {
-        own.retain(|one| !is_kept(one));
-        own.extend(given.into_iter().flatten().filter(|one| is_kept(one)).cloned());
+fn keep_parameters(service: &App, app: &mut App, keys: &[&str]) {
+    let is_kept = |flag: &Parameter| keys.contains(&flag.key.as_str());
+    if let (Some(of_service), Some(of_task)) = (docker_of(service), docker_of_mut(app)) {
+        of_task.parameters.retain(|flag| !is_kept(flag));
+        of_task.parameters.extend(of_service.parameters.iter().filter(|flag| is_kept(flag)).cloned());
     }
 }
 
 /// Makes the definition of a one-off task. `command` replaces that of the service, unless it is empty; the entry point of
 /// an image stays.
-fn definition(service: &Value, number: u32, command: Vec<String>, variables: &[(String, String)]) -> Value {
-    let mut app = task_definition(service, &format!("{number:08x}"));
+fn definition(
+    service: &App,
+    number: u32,
+    command: Vec<String>,
+    variables: &[(String, String)],
+) -> Result<App> {
+    // The cluster makes the runs of jobs with the same function. It removes keys, whose defaults `read` fills in as the master does.
+    let document = task_definition(&json!(service), &format!("{number:08x}"));
+    let mut app = read(&document, UnknownKeys::Ignore).map_err(|error| unreadable(&service.id, &error))?;
     for (name, value) in variables {
-        app["env"][name] = value.clone().into();
+        app.env.insert(name.clone(), EnvValue::Text(value.clone()));
     }
     if !command.is_empty() {
         set_command(&mut app, command);
     }
-    take_docker_type(&mut app);
-    app
+    use_docker_containerizer(&mut app);
+    Ok(app)
 }
 
-/// Turns a container of type MESOS with an image into one of type DOCKER, which takes the flags for the input.
-fn take_docker_type(app: &mut Value) {
-    let container = app.get_mut("container").and_then(Value::as_object_mut);
-    let Some(container) = container.filter(|container| container.contains_key("docker")) else { return };
-    if container.get("type").is_some_and(|kind| kind == "MESOS") {
-        container.insert("type".to_owned(), "DOCKER".into());
-        container.remove("linuxInfo");
+fn unreadable(id: &str, error: &ReadError) -> ClientError {
+    let mut message = format!("the definition of {id} cannot be read:");
+    for detail in error.details() {
+        message += &format!("\n  {}: {}", detail.path, detail.errors.join("; "));
+    }
+    ClientError::new(message)
+}
+
+/// Turns a container of type MESOS with an image into one of type DOCKER, which takes the flags that open its stdin.
+fn use_docker_containerizer(app: &mut App) {
+    if let Some(container) = &mut app.container
+        && container.docker.is_some()
+        && container.kind == "MESOS"
+    {
+        container.kind = "DOCKER".to_owned();
+        container.linux_info = None;
     }
 }
 
-/// Replaces the command of an app, as a shell would start it.
-fn set_command(app: &mut Value, words: Vec<String>) {
-    if let Some(keys) = app.as_object_mut() {
-        keys.remove("cmd");
-        keys.insert("args".to_owned(), words.into());
-    }
+/// Replaces the command of an app with a program and its arguments.
+fn set_command(app: &mut App, words: Vec<String>) {
+    app.cmd = None;
+    app.args = words;
 }
 
-/// The flags of `docker run` in an app; `None` if it has none.
-fn parameters_of(app: &mut Value) -> Option<&mut Vec<Value>> {
-    app.pointer_mut("/container/docker/parameters")?.as_array_mut()
-}
-
-/// Runs an app in Marathon's JSON as a one-off task, for as long as `follow` takes. The app needs the label
+/// Runs an app as a one-off task, for as long as `follow` takes. The app needs the label
 /// `mesita/restart=no`, and is removed at the end.
 ///
 /// # Errors
 /// The cluster refuses the app, or `follow` fails.
 pub async fn run(
-    mut app: Value,
+    mut app: App,
     input: &InputSetup,
     target: &Target,
     reporter: &dyn Reporter,
     follow: impl AsyncFnOnce(AppTask<'_>) -> Result<Exit>,
 ) -> Result<Exit> {
-    let id = app["id"].as_str().unwrap_or_default().to_owned();
+    let id = app.id.clone();
     add_input(&mut app, input);
-    app["env"][SPOOL_VARIABLE] = "true".into();
+    app.env.insert(SPOOL_VARIABLE.to_owned(), EnvValue::Text("true".to_owned()));
     let services = MarathonClient::new(target)?;
-    let project = app["labels"][PROJECT].as_str().map(|name| ProjectClient::new(target, name)).transpose()?;
-    services.deploy(&[app], false, reporter).await?;
+    let project = app.labels.get(PROJECT).map(|name| ProjectClient::new(target, name)).transpose()?;
+    services.deploy(&[json!(app)], false, reporter).await?;
     let lease = async {
         let Some(project) = &project else { return std::future::pending().await };
         hold_lease(project, id.rsplit('/').next().unwrap_or_default()).await
@@ -131,36 +150,22 @@ pub async fn run(
     }
 }
 
-/// Whether an app runs in a container, and not as a plain process.
-pub fn has_image(app: &Value) -> bool {
-    app.pointer("/container/docker").is_some()
-}
-
 /// Lets only the agents with this host name run an app.
-pub fn pin_to_host(app: &mut Value, hostname: &str) {
-    let constraint = json!(["hostname", "CLUSTER", hostname]);
-    match app.get_mut("constraints").and_then(Value::as_array_mut) {
-        Some(constraints) => constraints.push(constraint),
-        None => app["constraints"] = json!([constraint]),
-    }
+pub fn pin_to_host(app: &mut App, hostname: &str) {
+    app.constraints.push(["hostname", "CLUSTER", hostname].map(str::to_owned).to_vec());
 }
 
-/// Changes the definition so that the task gets an input.
-fn add_input(app: &mut Value, input: &InputSetup) {
-    let parameters = input.docker_parameters.iter();
-    let parameters: Vec<Value> =
-        parameters.map(|(key, value)| json!({ "key": key, "value": value })).collect();
-    if !parameters.is_empty() {
-        match parameters_of(app) {
-            Some(own) => own.extend(parameters),
-            None => app["container"]["docker"]["parameters"] = parameters.into(),
+/// Changes the definition so that the task can read the stdin of this program.
+fn add_input(app: &mut App, input: &InputSetup) {
+    if let Some(docker) = docker_of_mut(app) {
+        for &(key, value) in &input.docker_parameters {
+            docker.parameters.push(Parameter { key: key.to_owned(), value: value.to_owned() });
         }
     }
     if !input.helper.is_empty() {
-        let word = |text: &Value| text.as_str().unwrap_or_default().to_owned();
-        let words = match app["args"].as_array() {
-            Some(words) if !words.is_empty() => words.iter().map(word).collect(),
-            _ => vec!["/bin/sh".to_owned(), "-c".to_owned(), word(&app["cmd"])],
+        let words = match &app.cmd {
+            Some(line) if app.args.is_empty() => vec!["/bin/sh".to_owned(), "-c".to_owned(), line.clone()],
+            _ => app.args.clone(),
         };
         set_command(app, [input.helper.clone(), words].concat());
     }
@@ -240,7 +245,15 @@ impl SingleTask for AppTask<'_> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
+    use crate::fixtures_tests::app_of;
+
+    /// The task of a service, in JSON.
+    fn plain_task(service: &Value) -> Value {
+        json!(definition(&app_of(service), 1, Vec::new(), &[]).expect("an app"))
+    }
 
     fn service() -> Value {
         json!({
@@ -263,10 +276,10 @@ mod tests {
     #[test]
     fn a_one_off_task_shares_everything_that_two_containers_can_share() {
         let variables = [("B".to_owned(), "2".to_owned())];
-        let app = definition(&service(), 0xab, vec!["ls".to_owned()], &variables);
+        let app = definition(&app_of(&service()), 0xab, vec!["ls".to_owned()], &variables).expect("an app");
         assert_eq!(
             app,
-            json!({
+            app_of(&json!({
                 "id": "/notes/web-run-000000ab", "instances": 1, "env": { "A": "1", "B": "2" },
                 "labels": {
                     "mesita/restart": "no", "mesita/project": "notes", "mesita/depends-on": "vpn=started",
@@ -280,12 +293,13 @@ mod tests {
                     "portMappings": [{ "containerPort": 80 }],
                 },
                 "args": ["ls"],
-            })
+            }))
         );
         let mesos = json!({ "type": "MESOS", "docker": { "image": "web" }, "linuxInfo": {} });
-        let boxed = definition(&json!({ "id": "/a", "container": mesos }), 1, Vec::new(), &[]);
-        assert_eq!(boxed["container"], json!({ "type": "DOCKER", "docker": { "image": "web" } }));
-        let plain = definition(&json!({ "id": "/a", "cmd": "b" }), 1, Vec::new(), &[]);
+        let boxed = plain_task(&json!({ "id": "/a", "container": mesos }));
+        let docker = json!({ "id": "/a", "container": { "type": "DOCKER", "docker": { "image": "web" } } });
+        assert_eq!(boxed["container"], json!(app_of(&docker).container));
+        let plain = plain_task(&json!({ "id": "/a", "cmd": "b" }));
         assert!(plain["cmd"] == "b" && plain.get("container").is_none());
     }
 
@@ -294,9 +308,8 @@ mod tests {
         let own = "type=volume,source=n_db_1a,target=/data,volume-label=mesita/service=db";
         let named = "type=volume,source=n_data,target=/data";
         let shared = |value: &str| {
-            let docker = json!({ "parameters": [{ "key": "mount", "value": value }] });
-            let task =
-                definition(&json!({ "id": "/a", "container": { "docker": docker } }), 1, Vec::new(), &[]);
+            let docker = json!({ "image": "x", "parameters": [{ "key": "mount", "value": value }] });
+            let task = plain_task(&json!({ "id": "/a", "container": { "docker": docker } }));
             task["container"]["docker"]["parameters"][0]["value"].clone()
         };
         assert_eq!(shared(own), "type=volume,target=/data,volume-label=mesita/service=db");
@@ -305,9 +318,10 @@ mod tests {
 
     #[test]
     fn the_input_is_part_of_the_definition() {
-        let with_input = |mut app: Value, docker_parameters, helper| {
+        let with_input = |app: Value, docker_parameters, helper| {
+            let mut app = app_of(&app);
             add_input(&mut app, &InputSetup { docker_parameters, helper });
-            app
+            json!(app)
         };
         let container = with_input(service(), vec![("tty", "true")], Vec::new());
         let parameters = container["container"]["docker"]["parameters"].as_array().expect("a list");
@@ -321,5 +335,29 @@ mod tests {
             process.get("cmd").is_none()
                 && words.ends_with(&["/bin/sh".into(), "-c".into(), "cat | wc".into()])
         );
+    }
+
+    #[test]
+    fn the_master_stores_the_same_task_as_for_the_run_of_a_job() {
+        // Such a volume changes the default of `upgradeStrategy`.
+        let volume = json!({ "containerPath": "data", "persistent": { "size": 9 } });
+        let with_data =
+            json!({ "id": "/db", "cmd": "x", "container": { "type": "MESOS", "volumes": [volume] } });
+        let mut bridged = service();
+        bridged["networks"] = json!([{ "mode": "container/bridge" }]);
+        for service in [with_data, bridged] {
+            assert_eq!(app_of(&plain_task(&service)), app_of(&task_definition(&service, "00000001")));
+        }
+    }
+
+    #[test]
+    fn a_task_keeps_ports_and_names_on_request() {
+        let service = app_of(&service());
+        let options =
+            TaskOptions { keeps_ports: true, keeps_names: true, mem: Some(7.0), ..TaskOptions::default() };
+        let task = task_of(&service, &options).expect("an app");
+        assert_eq!((task.mappings(), task.cpus, task.mem), (service.mappings(), service.cpus, 7.0));
+        let flags = docker_of(&task).expect("an image").parameters.iter().map(|flag| &flag.value);
+        assert_eq!(Vec::from_iter(flags), ["80:80", "name=notes_default,alias=web"]);
     }
 }

@@ -2,13 +2,13 @@
 //!
 //! The task mounts the volumes of the replica, as that of any other service does. It gets neither its names nor its role.
 
+use mesita_api::marathon::App;
 use mesita_api::replicas::Replica;
 use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
 use mesita_definitions::{AppSpec, writes_to_host};
-use serde_json::Value;
 
 /// A one-off task that may get the definition of a replica.
 pub struct ReplicaRun<'a> {
@@ -49,12 +49,9 @@ impl ReplicaRun<'_> {
     /// Checks a task that gets the definition of an app of the cluster.
     ///
     /// # Errors
-    /// As [`ReplicaRun::choose`], or the definition cannot be read.
-    pub fn check_app(&self, replica: &Replica, app: &Value) -> Result<()> {
-        let app = serde_json::from_value(app.clone()).map_err(|error| {
-            ClientError::new(format!("the definition of {} cannot be read: {error}", replica.name()))
-        })?;
-        self.check(replica, writes_to_host(&AppSpec::new(app)))
+    /// As [`ReplicaRun::choose`].
+    pub fn check_app(&self, replica: &Replica, app: &App) -> Result<()> {
+        self.check(replica, writes_to_host(&AppSpec::new(app.clone())))
     }
 
     fn check(&self, replica: &Replica, writes_data: bool) -> Result<()> {
@@ -78,44 +75,18 @@ impl ReplicaRun<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
     use mesita_api::replicas::REPLICA;
     use mesita_api::task_labels::{PROJECT, SERVICE};
-    use mesita_client::ProgressDisplay;
     use mesita_client::local::folder;
     use mesita_client::services::state::Instance;
     use mesita_compose::reader::Request;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::fixtures_tests::{RecordingReporter, app_of};
     use crate::run::TaskOptions;
     use crate::run::app::task_of;
-
-    #[derive(Default)]
-    struct Warnings(Mutex<Vec<String>>);
-
-    impl Reporter for Warnings {
-        fn note(&self, text: &str) {
-            panic!("{text}");
-        }
-
-        fn warning(&self, text: &str) {
-            self.0.lock().expect("not poisoned").push(text.to_owned());
-        }
-
-        fn error(&self, error: &ClientError) {
-            panic!("{error}");
-        }
-
-        fn is_for_programs(&self) -> bool {
-            true
-        }
-
-        fn progress(&self) -> Box<dyn ProgressDisplay> {
-            panic!("a check shows no progress");
-        }
-    }
 
     fn files(mount: &str, count: Option<u32>) -> Result<Project> {
         let folder = tempfile::tempdir().expect("a folder");
@@ -146,17 +117,18 @@ mod tests {
             ("db", "data:/data:ro", false, Some("db-2"), false),
             ("db-1", "data:/data", false, Some("db-1"), false),
         ] {
-            let reporter = &Warnings::default();
+            let reporter = &RecordingReporter::default();
             let project = files(mount, None).expect("a valid file");
             let found = ReplicaRun { deployed, has_command, reporter }.choose(&project, typed);
-            let has_warned = !reporter.0.lock().expect("not poisoned").is_empty();
+            let has_warned = !reporter.warnings().is_empty();
             assert_eq!((found.ok().as_deref(), has_warned), (chosen, warns), "{typed} {mount} {has_command}");
         }
     }
 
     #[test]
     fn the_task_of_a_replica_is_no_replica() {
-        assert_eq!(task_of(&app(1, 1), &TaskOptions::default())["labels"].get(REPLICA), None);
+        let task = task_of(&app_of(&app(1, 1)), &TaskOptions::default()).expect("an app");
+        assert_eq!(task.labels.get(REPLICA), None);
     }
 
     #[test]

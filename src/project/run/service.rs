@@ -4,15 +4,16 @@
 //! services that the task depends on, and then the task itself. The cluster holds the task back until its dependencies fulfil
 //! their conditions.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mesita_api::marathon::App;
 use mesita_api::task_labels::SERVICE;
 use mesita_client::cluster::options::ClusterOptions;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Exit, Reporter, Result};
-use serde_json::Value;
 
 use super::app::task_of;
 use super::task::TaskOptions;
@@ -21,17 +22,17 @@ use crate::foreign_owner::RefusalWatch;
 use crate::local::project_lock::ProjectLock;
 use crate::sources::{ComposeServices, Definitions};
 use crate::start::{Destination, Start};
+use crate::workload::Workload;
 
 /// Additional time to wait for the task if services that it depends on have to start first.
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The apps to run. Drop it only after a cluster that was started for the task, because it keeps the files that they mount.
-#[derive(Default)]
 pub struct ServiceRun {
     /// The one-off task.
-    task: Value,
+    task: App,
     /// The services that it depends on.
-    dependencies: Vec<Value>,
+    dependencies: Vec<Workload>,
     /// Sends these services to the cluster.
     plan: DeploymentPlan,
     /// Held until the cluster has the dependencies.
@@ -86,11 +87,17 @@ impl ServiceRun {
     }
 
     /// Separates the app of the service from its dependencies, and turns it into a one-off task.
-    fn of_apps(apps: Vec<Value>, name: &str, options: &TaskOptions) -> Result<Self> {
-        let (own, dependencies): (Vec<Value>, Vec<Value>) =
-            apps.into_iter().partition(|app| app["labels"][SERVICE].as_str() == Some(name));
-        let service = own.first().ok_or_else(|| ClientError::new(format!("{name} has no definition")))?;
-        Ok(Self { task: task_of(service, options), dependencies, ..Self::default() })
+    fn of_apps(apps: Vec<Workload>, name: &str, options: &TaskOptions) -> Result<Self> {
+        let (own, dependencies): (Vec<Workload>, Vec<Workload>) =
+            apps.into_iter().partition(|app| app.label(SERVICE) == Some(name));
+        let service = own.iter().find_map(Workload::as_app);
+        let service = service.ok_or_else(|| ClientError::new(format!("{name} has no definition")))?;
+        Ok(Self {
+            task: task_of(service, options)?,
+            dependencies,
+            plan: DeploymentPlan::default(),
+            lock: None,
+        })
     }
 
     /// Whether the task needs other services.
@@ -107,15 +114,20 @@ impl ServiceRun {
         target: &Target,
         mut timeout: Duration,
         reporter: &dyn Reporter,
-        run_app: impl AsyncFnOnce(Value, Duration) -> Result<Exit>,
+        run_app: impl AsyncFnOnce(App, Duration) -> Result<Exit>,
     ) -> Result<Exit> {
         let lock = self.lock.take();
         let services = MarathonClient::new(target)?;
         let missing = not_started(self.dependencies.clone(), &services.list().await?);
-        let apps = missing.iter().chain([&self.task]);
-        let ids = apps.filter_map(|app| app["id"].as_str().map(str::to_owned)).collect();
-        let project = target.project().filter(|_| !missing.is_empty());
-        let started = project.map(|project| ComposeServices { project: project.to_owned(), ids });
+        let mut ids = BTreeSet::from([self.task.id.clone()]);
+        ids.extend(missing.iter().map(|app| app.id().to_owned()));
+        // Only the start of a dependency can collide with a container of Docker Compose or of another cluster.
+        let started = match target.project() {
+            Some(project) if !missing.is_empty() => {
+                Some(ComposeServices { project: project.to_owned(), ids })
+            }
+            _ => None,
+        };
         let refusals = RefusalWatch::begin(&services, started).await?;
         if !missing.is_empty() {
             Box::pin(self.plan.rollout.send(&services, &missing, false, DEPENDENCIES_TIMEOUT, reporter))
@@ -128,12 +140,10 @@ impl ServiceRun {
 }
 
 /// The dependencies that the cluster has to start: those that it does not know, that have no instances, or that failed.
-fn not_started(mut dependencies: Vec<Value>, list: &[Service]) -> Vec<Value> {
+fn not_started(mut dependencies: Vec<Workload>, list: &[Service]) -> Vec<Workload> {
     let is_started =
         |service: &Service| service.instances > 0 && service.ended.iter().all(|task| task.succeeded);
-    dependencies.retain(|app| {
-        !list.iter().any(|service| app["id"].as_str() == Some(service.id.as_str()) && is_started(service))
-    });
+    dependencies.retain(|app| !list.iter().any(|service| app.id() == service.id && is_started(service)));
     dependencies
 }
 
@@ -143,6 +153,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::fixtures_tests::app_of;
 
     #[test]
     fn only_dependencies_that_do_not_run_are_started() {
@@ -158,9 +169,10 @@ mod tests {
             ..EndedInstance::default()
         }];
         let list = [service("/n/db", 1), service("/n/stopped", 0), failed];
-        let apps = ["/n/db", "/n/stopped", "/n/failed", "/n/new"].map(|id| json!({ "id": id }));
+        let apps = ["/n/db", "/n/stopped", "/n/failed", "/n/new"]
+            .map(|id| Workload::from(app_of(&json!({ "id": id }))));
         let missing = not_started(apps.to_vec(), &list);
-        let missing: Vec<&str> = missing.iter().filter_map(|app| app["id"].as_str()).collect();
+        let missing: Vec<&str> = missing.iter().map(Workload::id).collect();
         assert_eq!(missing, ["/n/stopped", "/n/failed", "/n/new"]);
     }
 
@@ -168,16 +180,14 @@ mod tests {
     fn the_task_waits_for_its_dependencies() {
         let app = |name: &str, needed: &str| {
             let labels = json!({ "mesita/service": name, "mesita/depends-on": needed });
-            json!({ "id": format!("/n/{name}"), "labels": labels })
+            Workload::from(app_of(&json!({ "id": format!("/n/{name}"), "labels": labels })))
         };
         let options = TaskOptions { command: vec!["ls".to_owned()], ..TaskOptions::default() };
         let ServiceRun { task, dependencies, .. } =
             ServiceRun::of_apps(vec![app("db", ""), app("web", "db=healthy")], "web", &options)
                 .expect("a plan");
-        assert_eq!(
-            (&task["labels"]["mesita/depends-on"], &task["args"]),
-            (&json!("db=healthy"), &json!(["ls"]))
-        );
+        assert_eq!(task.labels["mesita/depends-on"], "db=healthy");
+        assert_eq!(task.args, ["ls"]);
         assert_eq!(dependencies, [app("db", "")]);
     }
 }

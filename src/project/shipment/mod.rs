@@ -18,10 +18,10 @@ use std::{fs, io};
 
 use mesita_agent::containerizer::pack_reproducibly;
 use mesita_api::archives::{SnapshotPath, pin_of, pinned_image};
-use mesita_api::docker::{repository, with_tag};
+use mesita_api::docker::{Parameter, repository, with_tag};
 use mesita_api::interfaces::archives::{DescribeImageRequest, Pull};
 use mesita_api::kept_container::compose_labels;
-use mesita_api::marathon::Parameter;
+use mesita_api::marathon::{App, Pod, Volume};
 use mesita_api::secrets::MAX_SECRET_BYTES;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_client::cluster::target::Target;
@@ -31,13 +31,13 @@ use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
 use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pin};
-use serde_json::{Value, json};
 
 use self::mounts::{Delivery, DeploySetting, Mount};
 pub(crate) use self::secrets::prepare_secrets;
 pub use self::secrets::secrets_for_store;
 use crate::cluster_search;
 use crate::local::project_state::ProjectState;
+use crate::workload::{Workload, docker_of, docker_of_mut};
 
 /// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
 const MAX_MOUNT_BYTES: u64 = 100 << 20;
@@ -132,47 +132,52 @@ impl<'a> Shipment<'a> {
         self.warnings
     }
 
-    /// Changes an app or a pod so that it can run on every machine. `running_image` is the image of the app that runs.
+    /// Changes an app or a pod so that it can run on every machine.
     ///
     /// # Errors
     /// An image or a file is missing or too large, or the masters do not take it.
-    pub async fn adapt(&mut self, app: &mut Value, running_image: Option<&str>) -> Result<()> {
-        let image = app.pointer("/container/docker/image").and_then(Value::as_str).map(str::to_owned);
-        if let Some(image) = image
-            && let Some(pinned) = self.pin(&image, running_image).await?
-        {
-            app["container"]["docker"]["image"] = json!(pinned);
+    pub async fn adapt(&mut self, workload: &mut Workload) -> Result<()> {
+        match workload {
+            Workload::App(app) => self.adapt_app(app, None).await,
+            Workload::Pod(pod) => self.adapt_pod(pod).await,
         }
-        let containers = app.get_mut("containers").and_then(Value::as_array_mut);
-        for image in containers.into_iter().flatten().filter_map(|one| one.pointer_mut("/image/id")) {
-            let Some(name) = image.as_str().map(str::to_owned) else { continue };
-            if let Some(pinned) = self.pin(&name, None).await? {
-                *image = json!(pinned);
+    }
+
+    async fn adapt_pod(&mut self, pod: &mut Pod) -> Result<()> {
+        for container in &mut pod.containers {
+            if let Some(image) = &mut container.image
+                && let Some(pinned) = self.pin(&image.id, None).await?
+            {
+                image.id = pinned;
             }
         }
+        Ok(())
+    }
+
+    /// [`Shipment::adapt`] for an app. A preview keeps the `running_image` of the deployed app if this machine lacks the image.
+    ///
+    /// # Errors
+    /// The same as those of [`Shipment::adapt`].
+    pub async fn adapt_app(&mut self, app: &mut App, running_image: Option<&str>) -> Result<()> {
+        if let Some(docker) = docker_of_mut(app)
+            && let Some(pinned) = self.pin(&docker.image, running_image).await?
+        {
+            docker.image = pinned;
+        }
         // The host paths in a Marathon definition are those of the machines that run the tasks.
-        let labels = &app["labels"];
-        if self.project.is_none_or(|project| labels[PROJECT] != project.name.as_str()) {
+        if self.project.is_none_or(|project| app.labels.get(PROJECT) != Some(&project.name)) {
             return Ok(());
         }
-        let service = labels[SERVICE].as_str().unwrap_or_default().to_owned();
-        if let Some((shared, owner)) =
-            shared_with_service(app).filter(|_| self.archives.status.has_several_machines)
-        {
-            let problem = format!("{service} uses the {shared} of {owner}, so both must run on one machine");
-            let hint = if shared.ends_with("network") {
-                "give both a network of the project, or run the project on a single machine"
-            } else {
-                "run the project on a single machine"
-            };
-            return Err(ClientError::usage(problem).hint(hint));
+        let service = app.labels.get(SERVICE).unwrap_or(&app.id).clone();
+        if self.archives.status.has_several_machines {
+            check_shares_nothing(&service, app)?;
         }
-        let volumes = app.pointer_mut("/container/volumes").and_then(Value::as_array_mut);
-        for volume in volumes.into_iter().flatten() {
+        let Some(container) = &mut app.container else { return Ok(()) };
+        for volume in &mut container.volumes {
             if self.is_secret_in_place(&service, volume) {
                 self.warnings.push(format!(
                     "{service} mounts the secret {} in place, because the cluster stores only readable files of at most {} KiB",
-                    volume["containerPath"].as_str().unwrap_or_default(),
+                    volume.container_path,
                     MAX_SECRET_BYTES / 1024
                 ));
             } else {
@@ -295,14 +300,13 @@ impl<'a> Shipment<'a> {
         Ok(!runs)
     }
 
-    fn is_secret_in_place(&self, service: &str, volume: &Value) -> bool {
-        let container_path = volume["containerPath"].as_str().unwrap_or_default();
-        self.project.is_some_and(|project| secrets::is_in_place(project, service, container_path))
+    fn is_secret_in_place(&self, service: &str, volume: &Volume) -> bool {
+        self.project.is_some_and(|project| secrets::is_in_place(project, service, &volume.container_path))
     }
 
-    async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<()> {
-        let Some(path) = volume["hostPath"].as_str().map(PathBuf::from) else { return Ok(()) };
-        let is_read_only = volume["mode"] == "RO";
+    async fn adapt_volume(&mut self, service: &str, volume: &mut Volume) -> Result<()> {
+        let Some(path) = volume.host_path.as_ref().map(PathBuf::from) else { return Ok(()) };
+        let is_read_only = volume.mode == "RO";
         let shown = path.display();
         let refused = |problem: &str, hint: &str| {
             Err(ClientError::usage(format!("{service} mounts {shown}, {problem}")).hint(hint))
@@ -318,8 +322,8 @@ impl<'a> Shipment<'a> {
                     }
                     Err(error) => return Err(pack_error(&path, &error)),
                 };
-                volume["hostPath"] = json!(self.ship(packed).await?.to_string());
-                volume["mode"] = json!("RO");
+                volume.host_path = Some(self.ship(packed).await?.to_string());
+                volume.mode = "RO".to_owned();
                 if !is_read_only {
                     self.warnings.push(format!(
                         "{service} can only read {shown}, because each machine gets a copy; use a named volume for data that the service writes"
@@ -342,7 +346,7 @@ impl<'a> Shipment<'a> {
                     "{service} keeps its data in {} on its node, not in {shown}",
                     data.display()
                 ));
-                volume["hostPath"] = json!(data);
+                volume.host_path = Some(data.to_string_lossy().into_owned());
             }
             Delivery::Ambiguous(data) => {
                 let data = data.display();
@@ -407,11 +411,21 @@ fn pack_error(path: &Path, error: &io::Error) -> ClientError {
     .hint("copy it into the image with a Dockerfile, or mount only what the service needs")
 }
 
-/// What an app shares with another service on its machine, and that service.
-fn shared_with_service(app: &Value) -> Option<(&'static str, String)> {
-    Parameter::all_of(app).find_map(|parameter| {
-        parameter.shared_with_service().map(|(service, shared)| (shared, service.to_owned()))
-    })
+/// Refuses a service that needs the container of another one, which may run on another machine.
+fn check_shares_nothing(service: &str, app: &App) -> Result<()> {
+    let Some(docker) = docker_of(app) else { return Ok(()) };
+    for parameter in docker.parameters.iter().filter_map(|flag| flag.parsed()) {
+        let Some((owner, shared)) = parameter.shared_with_service() else { continue };
+        let problem = format!("{service} uses the {shared} of {owner}, so both must run on one machine");
+        let hint = match parameter {
+            Parameter::NetworkOfService(_) | Parameter::Link(..) => {
+                "give both a network of the project, or run the project on a single machine"
+            }
+            _ => "run the project on a single machine",
+        };
+        return Err(ClientError::usage(problem).hint(hint));
+    }
+    Ok(())
 }
 
 /// What this machine has at a path.

@@ -5,16 +5,17 @@ use std::path::PathBuf;
 
 use futures_util::future::{FutureExt as _, LocalBoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use mesita_api::marathon::Volume;
 use mesita_api::task_labels::SERVICE;
 use mesita_client::services::client::{Change, MarathonClient};
 use mesita_client::services::state::Instance;
 use mesita_client::{Reporter, Result};
-use serde_json::{Value, json};
 
 use super::decide::{FileTargets, Source};
 use crate::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
 use crate::rollout::Rollout;
 use crate::sources::Definitions;
+use crate::workload::Workload;
 
 /// Deploys to the cluster of `dev`.
 pub(super) struct Deployer<'a> {
@@ -23,7 +24,7 @@ pub(super) struct Deployer<'a> {
     /// Sends apps to the cluster. It leaves the orphans to [`Deployer::update`].
     rollout: Rollout,
     /// The apps of the definitions that were deployed last.
-    apps: Vec<Value>,
+    apps: Vec<Workload>,
     /// Files of this machine that the instances of an app mount, by the ID of the app and the path in the container.
     mounts: BTreeMap<String, BTreeMap<String, PathBuf>>,
     /// Work that goes on while the next changes are handled.
@@ -32,7 +33,7 @@ pub(super) struct Deployer<'a> {
 
 impl<'a> Deployer<'a> {
     pub(super) fn new(
-        apps: Vec<Value>,
+        apps: Vec<Workload>,
         definitions: &Definitions,
         services: &'a MarathonClient,
         reporter: &'a dyn Reporter,
@@ -56,7 +57,7 @@ impl<'a> Deployer<'a> {
     /// The cluster refuses an app. Then nothing has changed.
     pub(super) async fn update(
         &mut self,
-        apps: Vec<Value>,
+        apps: Vec<Workload>,
         definitions: &Definitions,
         rebuilt: &BTreeSet<String>,
     ) -> Result<()> {
@@ -77,9 +78,9 @@ impl<'a> Deployer<'a> {
         for name in changed {
             self.reporter.note(&format!("{name}: deploying its new definition"));
         }
-        let is_gone = |old: &&Value| !apps.iter().any(|app| app["id"] == old["id"]);
-        let gone: Vec<&Value> = self.apps.iter().filter(is_gone).collect();
-        let is_of_compose = |app: &&Value| app["labels"][SERVICE].is_string();
+        let is_gone = |old: &&Workload| !apps.iter().any(|app| app.id() == old.id());
+        let gone: Vec<&Workload> = self.apps.iter().filter(is_gone).collect();
+        let is_of_compose = |app: &&Workload| app.label(SERVICE).is_some();
         for app in gone.iter().filter(|app| !is_of_compose(app)) {
             let name = name_of(app);
             self.reporter.note(&format!(
@@ -94,8 +95,8 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    async fn deploy(&self, apps: &[Value]) -> Result<()> {
-        let mounted: Vec<Value> = apps.iter().map(|app| self.with_mounts(app)).collect();
+    async fn deploy(&self, apps: &[Workload]) -> Result<()> {
+        let mounted: Vec<Workload> = apps.iter().map(|app| self.with_mounts(app)).collect();
         let change =
             Box::pin(self.rollout.send(self.services, &mounted, true, DEPLOY_TIMEOUT, self.reporter)).await?;
         let names: Vec<&str> = apps.iter().map(name_of).collect();
@@ -104,15 +105,21 @@ impl<'a> Deployer<'a> {
     }
 
     /// The app with the files that its instances mount.
-    fn with_mounts(&self, app: &Value) -> Value {
+    fn with_mounts(&self, app: &Workload) -> Workload {
         let mut app = app.clone();
-        let Some(mounts) = app["id"].as_str().and_then(|id| self.mounts.get(id)) else { return app };
-        if let Some(volumes) = app["container"]["volumes"].as_array_mut() {
-            let path = |volume: &Value| volume["containerPath"].as_str().unwrap_or_default().to_owned();
-            volumes.retain(|volume| !mounts.contains_key(&path(volume)));
-            volumes.extend(mounts.iter().map(|(target, file)| {
-                json!({ "containerPath": target, "hostPath": file.to_string_lossy(), "mode": "RO" })
-            }));
+        let Some(mounts) = self.mounts.get(app.id()) else { return app };
+        if let Some(container) = app.as_app_mut().and_then(|app| app.container.as_mut()) {
+            container.volumes.retain(|volume| !mounts.contains_key(&volume.container_path));
+            for (target, file) in mounts {
+                container.volumes.push(Volume {
+                    container_path: target.clone(),
+                    host_path: Some(file.to_string_lossy().into_owned()),
+                    mode: "RO".to_owned(),
+                    external: None,
+                    persistent: None,
+                    secret: None,
+                });
+            }
         }
         app
     }
@@ -165,7 +172,7 @@ impl<'a> Deployer<'a> {
             }
         }
         let is_same = *mounts == before;
-        match self.apps.iter().find(|app| app["id"] == id) {
+        match self.apps.iter().find(|app| app.id() == id) {
             Some(app) if !is_same => self.deploy(std::slice::from_ref(app)).await,
             app => {
                 let name = app.map_or(id, name_of).to_owned();
@@ -183,6 +190,6 @@ impl<'a> Deployer<'a> {
 }
 
 /// The name of a service in the compose file, or else the ID of the app.
-fn name_of(app: &Value) -> &str {
-    app["labels"][SERVICE].as_str().or_else(|| app["id"].as_str()).unwrap_or_default()
+fn name_of(app: &Workload) -> &str {
+    app.label(SERVICE).unwrap_or_else(|| app.id())
 }

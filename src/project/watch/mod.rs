@@ -18,12 +18,12 @@ use mesita_client::local::folder::ReadFiles;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::model::FileContent;
-use serde_json::Value;
 
 use self::deployer::Deployer;
 use self::develop::Develop;
 use self::events::FileEvents;
 use crate::sources::{Definitions, Sources, no_definitions};
+use crate::workload::Workload;
 
 mod decide;
 mod deployer;
@@ -85,7 +85,7 @@ impl Watch {
     }
 
     /// Brings changes into the cluster, to which `apps` were deployed. Never completes.
-    pub async fn run(mut self, apps: Vec<Value>, services: &MarathonClient, reporter: &dyn Reporter) {
+    pub async fn run(mut self, apps: Vec<Workload>, services: &MarathonClient, reporter: &dyn Reporter) {
         let mut deployer = Deployer::new(apps, &self.definitions, services, reporter);
         self.develop.adopt(&self.definitions, &mut deployer).await;
         loop {

@@ -87,7 +87,7 @@ pub(super) fn topmost(files: &FileTargets) -> impl Iterator<Item = (&String, &So
 pub(super) async fn write(task: &dyn RunningTask, files: &FileTargets, service: &ServiceUser) -> Result<()> {
     let (known, complete) = (BTreeMap::new(), BTreeSet::new());
     let mut tree = ContainerTree { task, service, user: None, known, complete, lookups: 0 };
-    let (removed, entries) = tree.plan(files).await.map_err(ClientError::new)?;
+    let (removed, entries) = tree.plan(files).await.map_err(ClientError::of)?;
     for paths in removed.chunks(PATHS_PER_REMOVAL) {
         let argv = ["rm", "-rf", "--"].map(str::to_owned).into_iter().chain(paths.iter().cloned()).collect();
         run(task, ExecCommand { argv, user: Some("0".to_owned()), ..ExecCommand::default() }).await?;
@@ -98,7 +98,7 @@ pub(super) async fn write(task: &dyn RunningTask, files: &FileTargets, service: 
     let packed = tokio::task::spawn_blocking(move || pack(&entries)).await.map_err(io::Error::other);
     let archive = packed.and_then(|packed| packed).map_err(ClientError::of)?;
     let archive = read_archive(tokio::fs::File::from_std(archive), CHUNK_BYTES);
-    task.write_files("/", archive).await.map_err(ClientError::new)
+    task.write_files("/", archive).await.map_err(ClientError::of)
 }
 
 /// Runs a command without input to its end.
@@ -116,7 +116,7 @@ pub(super) async fn run(task: &dyn RunningTask, command: ExecCommand) -> Result<
         let room = MAX_SHOWN_BYTES.saturating_sub(text.len());
         text.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
-    match control.exit_code().await.map_err(ClientError::new)? {
+    match control.exit_code().await.map_err(ClientError::of)? {
         0 => Ok(()),
         code => {
             let text = String::from_utf8_lossy(&text);

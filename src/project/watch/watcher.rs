@@ -106,7 +106,7 @@ impl<'a> Watcher<'a> {
             let sessions = start_command(service, command, &self.engine).await?;
             let runs = sessions.into_iter().map(async |(output, control)| {
                 self.display.print(output).await?;
-                match control.exit_code().await.map_err(ClientError::new)? {
+                match control.exit_code().await.map_err(ClientError::of)? {
                     0 => Ok(()),
                     code => Err(ClientError::new(format!(
                         "{service}: {} failed with exit code {code}",

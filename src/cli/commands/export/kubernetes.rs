@@ -21,6 +21,7 @@ use mesita_images::known;
 use mesita_kubernetes::{File, Input, MAX_MOUNT_BYTES, ProjectPath, convert};
 use mesita_project::compose_apps::user_of;
 use mesita_project::sources::{Sources, no_definitions};
+use mesita_project::workload::Workload;
 use serde_json::{Value, json};
 
 use crate::output::{Printer, Report};
@@ -46,11 +47,6 @@ pub(super) fn print(input: &Input, printer: Printer) -> Result<Exit> {
         printer.report(&report)?
     }
     Ok(Exit::Ok)
-}
-
-fn parse(definition: &Value) -> Result<AppSpec> {
-    AppSpec::of_document(definition)
-        .map_err(|error| ClientError::new(format!("{} cannot be read: {error}", definition["id"])))
 }
 
 fn exposed_ports(extras: &ServiceExtras) -> Vec<(u16, String)> {
@@ -98,7 +94,7 @@ pub(super) async fn of_files(names: &[String], with_secrets: bool, printer: Prin
     if definitions.is_empty() {
         return Err(no_definitions("export"));
     }
-    let services = definitions.marathon.iter().map(parse).collect::<Result<_, _>>()?;
+    let services = definitions.marathon.iter().map(Workload::spec).collect::<Result<_, _>>()?;
     let mut input = Input { services, ..Input::default() };
     if let Some(loaded) = definitions.compose {
         add_project(&mut input, loaded, with_secrets, printer).await?;
@@ -138,7 +134,7 @@ async fn add_project(input: &mut Input, loaded: Loaded, with_secrets: bool, prin
     let engine = Engine::default();
     for (name, service) in &project.services {
         if let Some(image) = images.get(name) {
-            let user = user_of(&engine, None, &image.id).await.map_err(ClientError::new)?;
+            let user = user_of(&engine, None, &image.id).await.map_err(ClientError::of)?;
             input.image_users.insert(apps::app_id(&project.name, name), user);
         }
         let mut ports = exposed_ports(&apps::extras(&project.name, service));

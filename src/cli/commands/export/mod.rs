@@ -1,6 +1,6 @@
 //! `mesita export`: prints the definitions of services as a group in Marathon's JSON, or for [`kubernetes`].
 //!
-//! [`chosen`] finds the services that the user names, and [`pruned`] removes everything else from the groups of the
+//! [`chosen`] finds the services that the user names, and [`ExportedGroup::of`] removes everything else from the groups of the
 //! cluster. The labels of mesita stay, so that `mesita deploy` brings every setting back. Marathon ignores them.
 
 mod kubernetes;
@@ -16,7 +16,8 @@ use mesita_client::{ClientError, Exit, Result};
 use mesita_definitions::listed::{ListedApp, readable_part};
 use mesita_definitions::{ids, is_in_group};
 use mesita_project::cluster_search;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::options::global::Global;
 
@@ -68,16 +69,16 @@ pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit> 
         let input = kubernetes::of_cluster(&services, &chosen, arguments.with_secrets).await?;
         return kubernetes::print(&input, printer);
     }
-    let root = services.groups(false).await?;
-    let Some(group) = pruned(&root, &chosen).map(smallest) else {
+    let groups = ListedGroup::all(&services.groups(false).await?);
+    let Some(group) = ExportedGroup::of(&groups, &chosen) else {
         return Err(
             ClientError::not_found("there is nothing to export").hint("`mesita ps` lists the services")
         );
     };
-    for warning in warnings(&root, &group, &chosen) {
+    for warning in warnings(&groups, &group, &chosen) {
         printer.warning(&warning);
     }
-    printer.file(&group, chosen.into_iter().map(str::to_owned).collect())?;
+    printer.file(&json!(group), chosen.into_iter().map(str::to_owned).collect())?;
     Ok(Exit::Ok)
 }
 
@@ -105,33 +106,74 @@ fn chosen<'a>(list: &'a [Service], project: Option<&str>, names: &[String]) -> R
     Ok(found)
 }
 
-/// A group with only the chosen apps and pods. `None` if there are none in it.
-fn pruned(group: &Value, chosen: &BTreeSet<&str>) -> Option<Value> {
-    let list = |key: &str| group[key].as_array().into_iter().flatten();
-    let is_chosen = |service: &&Value| service["id"].as_str().is_some_and(|id| chosen.contains(id));
-    let apps: Vec<Value> = list("apps").filter(is_chosen).map(without_version).collect();
-    // Groups list the status of each pod, which contains its definition.
-    let pods = list("pods").filter_map(|pod| pod.get("spec")).filter(is_chosen);
-    let pods: Vec<Value> = pods.map(without_version).collect();
-    let groups: Vec<Value> = list("groups").filter_map(|inner| pruned(inner, chosen)).collect();
-    if apps.is_empty() && pods.is_empty() && groups.is_empty() {
-        return None;
-    }
-    let mut kept = Map::new();
-    kept.insert("id".to_owned(), group["id"].clone());
-    // Marathon would remove what an empty list does not have.
-    for (key, list) in [("apps", apps), ("pods", pods), ("groups", groups)] {
-        if !list.is_empty() {
-            kept.insert(key.to_owned(), Value::Array(list));
+/// A group with only the chosen apps and pods. Empty lists are left out: Marathon would remove what such a list does not have.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ExportedGroup {
+    id: String,
+    /// The definitions as the cluster sent them, so that members of another version reach the document, too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    apps: Vec<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pods: Vec<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<Self>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    dependencies: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    enforce_role: bool,
+}
+
+impl ExportedGroup {
+    /// The innermost group that has all chosen services, so that a PUT of the document changes no other group. `all` begins with
+    /// the root. `None` if it has none of these services.
+    fn of(all: &[ListedGroup], chosen: &BTreeSet<&str>) -> Option<Self> {
+        let mut group = Self::pruned(all.first()?, all, chosen)?;
+        while group.only_wraps_another() {
+            group = group.groups.remove(0);
         }
+        Some(group)
     }
-    if list("dependencies").next().is_some() {
-        kept.insert("dependencies".to_owned(), group["dependencies"].clone());
+
+    /// `None` if no chosen service is in the group or below it.
+    fn pruned(group: &ListedGroup, all: &[ListedGroup], chosen: &BTreeSet<&str>) -> Option<Self> {
+        let mut apps = Vec::new();
+        let mut pods = Vec::new();
+        for service in group.services.iter().filter(|service| chosen.contains(service.id.as_str())) {
+            let list = if service.is_pod { &mut pods } else { &mut apps };
+            list.push(without_version(&service.definition));
+        }
+        let children = all.iter().filter(|inner| ids::parent(&inner.path) == Some(group.path.as_str()));
+        let groups: Vec<Self> = children.filter_map(|inner| Self::pruned(inner, all, chosen)).collect();
+        if apps.is_empty() && pods.is_empty() && groups.is_empty() {
+            return None;
+        }
+        Some(Self {
+            id: group.path.clone(),
+            apps,
+            pods,
+            groups,
+            dependencies: group.dependencies.clone(),
+            enforce_role: group.enforces_role,
+        })
     }
-    if group["enforceRole"] == true {
-        kept.insert("enforceRole".to_owned(), json!(true));
+
+    fn only_wraps_another(&self) -> bool {
+        let has_settings = !self.dependencies.is_empty() || self.enforce_role;
+        self.groups.len() == 1 && self.apps.is_empty() && self.pods.is_empty() && !has_settings
     }
-    Some(Value::Object(kept))
+
+    /// Whether Marathon removes an app that this document lacks. A group without the member `apps` or `groups` keeps those that
+    /// it has.
+    fn removes(&self, app_id: &str) -> bool {
+        if let Some(inner) = self.groups.iter().find(|inner| is_in_group(app_id, &inner.id)) {
+            return inner.removes(app_id);
+        }
+        if ids::parent(app_id) == Some(self.id.as_str()) {
+            return !self.apps.is_empty();
+        }
+        is_in_group(app_id, &self.id) && !self.groups.is_empty()
+    }
 }
 
 fn without_version(app: &Value) -> Value {
@@ -142,30 +184,18 @@ fn without_version(app: &Value) -> Value {
     app
 }
 
-/// The innermost group that has everything. A PUT of the document then changes no other group.
-fn smallest(mut group: Value) -> Value {
-    // Apart from its ID, such a group has only another group.
-    while group.as_object().is_some_and(|object| object.len() == 2)
-        && let Some([only]) = group["groups"].as_array().map(Vec::as_slice)
-    {
-        group = only.clone();
-    }
-    group
-}
-
 /// What Marathon or another cluster would not get from the document, and what it would lose.
-fn warnings(root: &Value, exported: &Value, chosen: &BTreeSet<&str>) -> Vec<String> {
-    let kept = ListedGroup::all(exported);
+fn warnings(all: &[ListedGroup], exported: &ExportedGroup, chosen: &BTreeSet<&str>) -> Vec<String> {
     let mut services_by_text: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let services = ListedGroup::all(root).into_iter().flat_map(|group| group.services);
+    let services = all.iter().flat_map(|group| &group.services);
     for ListedService { id, is_pod, definition } in services {
         let texts = match (chosen.contains(id.as_str()), is_pod) {
             (true, true) => {
                 let error = "Marathon takes pods only at /v2/pods, and ignores them in this document";
-                std::iter::once(error.to_owned()).chain(losses(&readable_part(&definition))).collect()
+                std::iter::once(error.to_owned()).chain(losses(&readable_part(definition))).collect()
             }
-            (true, false) => losses(&readable_part(&definition)),
-            (false, false) if is_removed(&id, &kept) => {
+            (true, false) => losses(&readable_part(definition)),
+            (false, false) if exported.removes(id) => {
                 vec!["a PUT of this document to /v2/groups removes other apps, such as".to_owned()]
             }
             (false, _) => Vec::new(),
@@ -188,20 +218,11 @@ fn losses(app: &ListedApp) -> Vec<String> {
     ignored.chain(secrets).collect()
 }
 
-/// Whether Marathon removes an app if it gets a document with the groups `kept`, and without this app. A group without
-/// the member `apps` or `groups` keeps those that it has.
-fn is_removed(id: &str, kept: &[ListedGroup]) -> bool {
-    let find = |path: &str| kept.iter().find(|group| group.path == path);
-    let Some(group) = ids::groups_above(id).find_map(find) else { return false };
-    let is_in = |path: &str| ids::parent(path) == Some(group.path.as_str());
-    if is_in(id) { !group.services.is_empty() } else { kept.iter().any(|inner| is_in(&inner.path)) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn root() -> Value {
+    fn root() -> Vec<ListedGroup> {
         let secret = json!({ "password": { "source": "db/password" } });
         let db = json!({ "id": "/shop/data/db", "cmd": "x", "version": "2020", "secrets": secret });
         let labels = json!({ "mesita/restart": "no", "team": "a" });
@@ -214,11 +235,15 @@ mod tests {
             "groups": [data], "dependencies": ["/mail"], "version": "2020",
         });
         let mail = json!({ "id": "/mail", "apps": [{ "id": "/mail/smtp", "cmd": "x" }] });
-        json!({ "id": "/", "apps": [], "groups": [shop, mail] })
+        ListedGroup::all(&json!({ "id": "/", "apps": [], "groups": [shop, mail] }))
+    }
+
+    fn group_of(ids: &[&str]) -> ExportedGroup {
+        ExportedGroup::of(&root(), &ids.iter().copied().collect()).expect("apps")
     }
 
     fn exported(ids: &[&str]) -> Value {
-        pruned(&root(), &ids.iter().copied().collect()).map(smallest).expect("apps")
+        json!(group_of(ids))
     }
 
     #[test]
@@ -236,12 +261,12 @@ mod tests {
             exported(&["/shop/pod"]),
             json!({ "id": "/shop", "pods": pods, "dependencies": ["/mail"] })
         );
-        assert!(pruned(&root(), &["/shop/other"].into()).is_none());
+        assert!(ExportedGroup::of(&root(), &["/shop/other"].into()).is_none());
     }
 
     #[test]
     fn what_gets_lost_is_said() {
-        let said = |ids: &[&str]| warnings(&root(), &exported(ids), &ids.iter().copied().collect());
+        let said = |ids: &[&str]| warnings(&root(), &group_of(ids), &ids.iter().copied().collect());
         let expected = [
             "Marathon ignores the label mesita/restart: /shop/web",
             "Marathon takes pods only at /v2/pods, and ignores them in this document: /shop/pod",

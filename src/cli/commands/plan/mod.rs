@@ -30,8 +30,8 @@ use mesita_project::local::project_state::ProjectState;
 use mesita_project::rollout::Rollout;
 use mesita_project::shipment::{Shipment, secrets_for_store};
 use mesita_project::sources::{Definitions, no_definitions};
+use mesita_project::workload::{Workload, documents};
 use mesita_project::{app_files, orphans};
-use serde_json::{Value, json};
 
 use super::plan::pods::PodPlans;
 use crate::options::global::Global;
@@ -83,8 +83,8 @@ pub(crate) async fn of_definitions(
     if let Some(cluster) = &cluster {
         let apps: Vec<&App> = wanted.iter().map(|(_, app)| app).chain(pods.settings()).collect();
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
-        let apps = wanted.iter().map(|(_, app)| json!(app)).chain(pods.documents());
-        let mut apps: Vec<Value> = apps.collect();
+        let apps = wanted.iter().map(|(_, app)| Workload::from(app.clone())).chain(pods.workloads());
+        let mut apps: Vec<Workload> = apps.collect();
         restarts = cluster.restarts(&apps).await?;
         take_routes(&mut apps, route_source);
         match Box::pin(rollout.dry_run(&cluster.client, &apps)).await {
@@ -123,9 +123,10 @@ pub(crate) async fn of_definitions(
 }
 
 /// Lets apps take the routes of another project, if the user names one.
-pub(super) fn take_routes(apps: &mut [Value], source: Option<&str>) {
-    if let Some(source) = source {
-        apps.iter_mut().for_each(|app| app["labels"][TAKES_ROUTES_FROM] = json!(source));
+pub(super) fn take_routes(apps: &mut [Workload], source: Option<&str>) {
+    let Some(source) = source else { return };
+    for app in apps {
+        app.labels_mut().insert(TAKES_ROUTES_FROM.to_owned(), source.to_owned());
     }
 }
 
@@ -238,7 +239,8 @@ impl ComparedCluster {
     }
 
     /// The apps that a deployment starts again although their definition is unchanged.
-    async fn restarts(&self, apps: &[Value]) -> Result<Restarts> {
+    async fn restarts(&self, apps: &[Workload]) -> Result<Restarts> {
+        let apps = &documents(apps);
         let mut changed_content = self.client.apps_with_changed_files(apps, &self.services).await?;
         changed_content.extend(self.client.apps_with_changed_secrets(apps, &self.services).await?);
         Ok(Restarts {
@@ -293,20 +295,17 @@ impl Nodes {
         let mut shipment = Shipment::preview(archives, target, self.project.as_ref()).await?;
         for (_, app) in wanted {
             let running = current.get(&app.id).and_then(|app| app.container.as_ref()?.docker.as_ref());
-            let mut changed = json!(app);
-            shipment.adapt(&mut changed, running.map(|docker| docker.image.as_str())).await?;
-            *app = serde_json::from_value(changed)
-                .map_err(|error| ClientError::new(format!("the app {} cannot be read: {error}", app.id)))?;
+            shipment.adapt_app(app, running.map(|docker| docker.image.as_str())).await?;
         }
         Ok(shipment.finish())
     }
 
     /// Changes the pods as `deploy` does, without sending anything.
-    async fn adapt_pods(&self, mut pods: Vec<Value>) -> Result<Vec<Value>> {
+    async fn adapt_pods(&self, mut pods: Vec<Workload>) -> Result<Vec<Workload>> {
         if let Some((archives, target)) = &self.masters {
             let mut shipment = Shipment::preview(archives, target, None).await?;
             for pod in &mut pods {
-                shipment.adapt(pod, None).await?;
+                shipment.adapt(pod).await?;
             }
         }
         Ok(pods)
@@ -323,11 +322,11 @@ async fn wanted(
     definitions: Definitions,
     current: &BTreeMap<String, App>,
 ) -> Result<(Vec<(ServiceSummary, App)>, Vec<String>)> {
-    let (mut services, mut warnings) = (Vec::new(), app_files::warnings(&definitions.marathon));
-    for definition in definitions.marathon {
-        let app: App = serde_json::from_value(definition)
-            .map_err(|error| ClientError::usage(format!("an app cannot be read: {error}")))?;
-        services.push((ServiceSummary::of_app(&app), app));
+    let mut services = Vec::new();
+    let mut warnings = Vec::new();
+    for app in definitions.marathon.iter().filter_map(Workload::as_app) {
+        warnings.extend(app_files::warnings(&AppSpec::new(app.clone())));
+        services.push((ServiceSummary::of_app(app), app.clone()));
     }
     if let Some(mut loaded) = definitions.compose {
         warnings.extend(keep_existing_volumes(&mut loaded.project).await);
@@ -432,6 +431,8 @@ fn removed(service: &Service) -> PlannedService {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -7,6 +7,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Result};
 use mesita_definitions::{AppSpec, check_reserved_by_pod};
 use mesita_project::app_files;
+use mesita_project::workload::Workload;
 use serde_json::{Value, json};
 
 use crate::preview::changes::{FieldChange, INSTANCES, refused_change, replacement};
@@ -21,14 +22,14 @@ impl PodPlans {
     ///
     /// # Errors
     /// The cluster does not answer, or has a pod that this version cannot read.
-    pub(crate) async fn new(pods: Vec<Value>, cluster: Option<&MarathonClient>) -> Result<Self> {
+    pub(crate) async fn new(pods: Vec<Workload>, cluster: Option<&MarathonClient>) -> Result<Self> {
         let read = |pod: &Value| {
             AppSpec::of_document(pod)
                 .map_err(|error| ClientError::new(format!("the pod {} cannot be read: {error}", pod["id"])))
         };
         let mut plans = Vec::new();
         for pod in pods {
-            let spec = read(&pod)?;
+            let spec = pod.spec()?;
             let current = match cluster {
                 Some(cluster) => cluster.pod(spec.id()).await?.as_ref().map(read).transpose()?,
                 None => None,
@@ -44,8 +45,8 @@ impl PodPlans {
     }
 
     /// The definitions of the pods.
-    pub(crate) fn documents(&self) -> impl Iterator<Item = Value> {
-        self.0.iter().map(|(spec, _)| spec.document())
+    pub(crate) fn workloads(&self) -> impl Iterator<Item = Workload> {
+        self.0.iter().flat_map(|(spec, _)| &spec.pod).map(|pod| pod.definition.clone().into())
     }
 
     /// Warnings about the definitions, and about changes that the cluster would refuse.
@@ -54,7 +55,7 @@ impl PodPlans {
             let details = check_reserved_by_pod(current.as_ref()?, spec).err()?;
             Some(refused_change(spec.id(), &details))
         });
-        app_files::warnings(&self.documents().collect::<Vec<_>>()).into_iter().chain(refusals).collect()
+        self.0.iter().flat_map(|(spec, _)| app_files::warnings(spec)).chain(refusals).collect()
     }
 
     /// What a deployment does with each pod. The images of the `rebuilt` ones have new content.
@@ -81,7 +82,7 @@ impl PodPlans {
 
 /// The fields that differ between two definitions of a pod.
 fn compare(old: &AppSpec, new: &AppSpec) -> Vec<FieldChange> {
-    let (old, new) = (fields(&old.document()), fields(&new.document()));
+    let (old, new) = (fields(old), fields(new));
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changed = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
     let text = |name: &str, value: Option<&Value>| {
@@ -98,24 +99,27 @@ fn compare(old: &AppSpec, new: &AppSpec) -> Vec<FieldChange> {
 }
 
 /// The fields of a pod by name. Those of a container begin with its name.
-fn fields(pod: &Value) -> BTreeMap<String, Value> {
-    let mut fields = BTreeMap::new();
-    for (key, value) in pod.as_object().into_iter().flatten() {
-        match key.as_str() {
-            "id" | "version" | "containers" => {}
-            "scaling" => drop(fields.insert(INSTANCES.to_owned(), value["instances"].clone())),
-            _ => drop(fields.insert(key.clone(), value.clone())),
+fn fields(spec: &AppSpec) -> BTreeMap<String, Value> {
+    let Some(pod) = &spec.pod else { return BTreeMap::new() };
+    let pod = &pod.definition;
+    let mut fields = members(&json!(pod));
+    fields.remove("id");
+    fields.remove("scaling");
+    fields.insert(INSTANCES.to_owned(), json!(pod.scaling.instances));
+    for container in &pod.containers {
+        for (key, value) in members(&json!(container)) {
+            fields.insert(format!("{}.{key}", container.name), value);
         }
     }
-    for container in pod["containers"].as_array().into_iter().flatten() {
-        let name = container["name"].as_str().unwrap_or_default();
-        let members = container.as_object().into_iter().flatten();
-        fields.extend(members.map(|(key, value)| (format!("{name}.{key}"), value.clone())));
-    }
     // The order of the containers is part of the definition.
-    let names = pod["containers"].as_array().into_iter().flatten().map(|container| &container["name"]);
+    let names = pod.containers.iter().map(|container| &container.name);
     fields.insert("containers".to_owned(), json!(names.collect::<Vec<_>>()));
     fields
+}
+
+/// The members of an object. The plan shows names and values as users write them in Marathon's JSON.
+fn members(object: &Value) -> BTreeMap<String, Value> {
+    object.as_object().cloned().into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::marathon::App;
 use mesita_api::v1::TaskState;
 use mesita_client::cluster::target::Target;
 use mesita_client::{Exit, Result};
 use mesita_project::run::exit::Ended;
 use mesita_project::run::output::{TaskOutput, WriteOutput};
 use mesita_project::run::{SingleTask, agent_for_input, app};
-use serde_json::Value;
 
 use super::input::{PassedInput, TaskInput};
 use crate::interaction::signals::Interrupt;
@@ -26,8 +26,8 @@ pub(super) struct Console<'a> {
 
 impl Console<'_> {
     /// Runs an app as a one-off task, and returns its exit code.
-    pub(super) async fn run_app(&self, mut app: Value, timeout: Duration) -> Result<Exit> {
-        let (mut kind, has_image) = (InputKind::detect(self.no_tty), app::has_image(&app));
+    pub(super) async fn run_app(&self, mut app: App, timeout: Duration) -> Result<Exit> {
+        let (mut kind, has_image) = (InputKind::detect(self.no_tty), app.has_image());
         if kind != InputKind::Nothing && !has_image {
             match agent_for_input(self.target, &self.printer).await? {
                 Some(hostname) => app::pin_to_host(&mut app, &hostname),

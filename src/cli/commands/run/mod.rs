@@ -163,13 +163,13 @@ async fn run_service(arguments: &Run, global: &Global) -> Result<Exit> {
         }
         _ => error,
     })?;
-    let service = services.definition(&named.service.id).await?;
+    let service = app::deployed(&services, &named.service.id).await?;
     if let (Some(replica), Some(project)) = (&named.service.replica, &named.service.project) {
         let deployed = &ReplicaSets::of_cluster(&services, project).await?;
         ReplicaRun { deployed, has_command: !command.is_empty(), reporter: &printer }
             .check_app(replica, &service)?;
     }
-    let app = app::task_of(&service, &options);
+    let app = app::task_of(&service, &options)?;
     let interrupt = &Interrupt::install()?;
     let console = Console { target: &target, no_tty: arguments.no_tty, printer, interrupt };
     console.run_app(app, arguments.timeout).await

@@ -68,7 +68,7 @@ pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<()> {
     let (engine, display) =
         (Engine::default(), ImageDisplay::new(context.printer, context.progress, false, !args.quiet));
     let transfers = Transfers {
-        client: engine.client().await.map_err(ClientError::new)?,
+        client: engine.client().await.map_err(ClientError::of)?,
         logins: &RegistryLogins::of_user(),
         options: &selection::options(context, None),
         events: &|event| display.show(event),
@@ -81,7 +81,7 @@ pub(super) async fn push(args: PushArgs, context: &Context) -> Result<()> {
     let (engine, display) =
         (Engine::default(), ImageDisplay::new(context.printer, context.progress, false, false));
     let transfers = Transfers {
-        client: engine.client().await.map_err(ClientError::new)?,
+        client: engine.client().await.map_err(ClientError::of)?,
         logins: &RegistryLogins::of_user(),
         options: &selection::options(context, None),
         events: &|event| display.show(event),

@@ -18,6 +18,8 @@ const DEPLOY_AGAIN: &str = "once that is solved, deploy again";
 pub enum DeploymentFailure {
     /// The cluster returned an error.
     Cluster(ClientError),
+    /// An agent refuses a service, because Docker Compose or another cluster runs it.
+    OtherOwner(ClientError),
     /// A service does not run for this reason, until the user acts.
     Blocked {
         /// The ID of the service.
@@ -57,7 +59,7 @@ impl DeploymentFailure {
         timeout: Duration,
     ) -> ClientError {
         match self {
-            Self::Cluster(error) => error,
+            Self::Cluster(error) | Self::OtherOwner(error) => error,
             Self::Blocked { service, reason } => {
                 let output = explanation::output_of_last_task(services, &service).await;
                 // If this request fails, the hint is the one for a deployment that has ended.
@@ -85,7 +87,7 @@ impl DeploymentFailure {
         timeout: Duration,
     ) -> ClientError {
         match self {
-            Self::Cluster(error) => error,
+            Self::Cluster(error) | Self::OtherOwner(error) => error,
             Self::Blocked { service, reason } => blocked(services, &service, &reason).hint(DEPLOY_AGAIN),
             Self::NotPlaceable { service, reason, remedy } => {
                 not_placeable(services, &service, &reason, remedy)

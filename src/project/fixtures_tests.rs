@@ -1,0 +1,56 @@
+//! What the unit tests of this crate share.
+
+use std::sync::Mutex;
+
+use axum::Router;
+use mesita_api::marathon::App;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, ProgressDisplay, Reporter};
+use mesita_definitions::{UnknownKeys, read};
+use serde_json::Value;
+
+/// Collects warnings. Any other output fails the test.
+#[derive(Default)]
+pub(crate) struct RecordingReporter(Mutex<Vec<String>>);
+
+impl Reporter for RecordingReporter {
+    fn note(&self, text: &str) {
+        panic!("{text}");
+    }
+
+    fn warning(&self, text: &str) {
+        self.0.lock().expect("not poisoned").push(text.to_owned());
+    }
+
+    fn error(&self, error: &ClientError) {
+        panic!("{error}");
+    }
+
+    fn is_for_programs(&self) -> bool {
+        true
+    }
+
+    fn progress(&self) -> Box<dyn ProgressDisplay> {
+        panic!("a check shows no progress");
+    }
+}
+
+impl RecordingReporter {
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.0.lock().expect("not poisoned").clone()
+    }
+}
+
+/// The app that a master makes of this JSON.
+pub(crate) fn app_of(document: &Value) -> App {
+    read(document, UnknownKeys::Ignore).expect("an app")
+}
+
+/// A client of a server on a free port that answers with these routes.
+pub(crate) async fn serve(routes: Router) -> MarathonClient {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let target = Target::at(format!("http://{}", listener.local_addr().expect("an address")));
+    tokio::spawn(async move { axum::serve(listener, routes).await });
+    MarathonClient::new(&target).expect("a valid address")
+}
