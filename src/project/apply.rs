@@ -19,7 +19,9 @@ use crate::deployments::wait::{self, DeploymentFailure};
 use crate::foreign_owner::RefusalWatch;
 use crate::generated_files::GeneratedFiles;
 use crate::local::project_lock::ProjectLock;
-use crate::local::project_state::ProjectState;
+use crate::local::project_state::{GeneratedFilesPolicy, ProjectState};
+use crate::local::spawn::WhenUnused;
+use crate::local::stop::Shutdown;
 use crate::local::{held_ports, spawn, stop};
 use crate::rollout::Rollout;
 use crate::sources::{ComposeServices, Definitions};
@@ -165,9 +167,16 @@ pub async fn running_cluster(
     if !definitions.are_compose() {
         return cluster_search::of_current_folder(options, reporter).await;
     }
-    let (project, named) = (definitions.project()?, options.addr.as_deref());
-    // The fallback below prefers the node.
-    let start = Start { definitions, named, data_dir: None, is_one_off: false, uses_node: false, timeout };
+    let project = definitions.project()?;
+    // `uses_node` is not needed: `cluster_search::fallback` prefers the node of this machine.
+    let start = Start {
+        definitions,
+        named: options.addr.as_deref(),
+        data_dir: None,
+        is_one_off: false,
+        uses_node: false,
+        timeout,
+    };
     let cluster = match Box::pin(start.prepare(options, reporter)).await? {
         Destination::Running(cluster, _) => *cluster,
         Destination::New(_) => {
@@ -201,12 +210,13 @@ impl BackgroundCluster {
     ) -> Result<(Self, DeploymentPlan)> {
         let project = definitions.project()?;
         let state = ProjectState::of(project.clone())?;
-        if let Some(earlier) = state.started.as_ref().filter(|one| one.project.folder != project.folder) {
+        if let Some(earlier) = state.started.as_ref().filter(|record| record.project.folder != project.folder)
+        {
             reporter.warning(&project.takeover_warning(&earlier.project));
         }
         let plan = DeploymentPlan::new(definitions, None, reporter).await?;
         let _held = held_ports::hold(&plan.apps, &settings::node_config(settings)?);
-        let process = spawn::start_cluster(&state, false, timeout).await?;
+        let process = spawn::start_cluster(&state, WhenUnused::KeepRunning, timeout).await?;
         let target = process.target().with_token(options.token()?).with_project(&project);
         Ok((Self { services: MarathonClient::new(&target)?, process, state }, plan))
     }
@@ -217,8 +227,8 @@ impl BackgroundCluster {
     /// Its process does not end, or its files cannot be removed.
     pub async fn discard(&self, project: &Project, timeout: Duration, reporter: &dyn Reporter) -> Result<()> {
         let _lock = ProjectLock::take(project, timeout, reporter).await?;
-        stop::end_process(&self.process, true).await?;
+        stop::end_process(&self.process, Shutdown::Graceful).await?;
         // The data directory of an earlier cluster may have services that the user still needs.
-        if self.state.started.is_none() { self.state.remove(false) } else { Ok(()) }
+        if self.state.started.is_none() { self.state.remove(GeneratedFilesPolicy::Remove) } else { Ok(()) }
     }
 }

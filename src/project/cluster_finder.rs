@@ -3,6 +3,9 @@
 //! A command takes the project's lock (`ClusterFinder::lock`), calls `ClusterFinder::find` or
 //! `ClusterFinder::find_or_start`, sends its request, and only then releases the lock. Until then, the project's own cluster
 //! does not end by itself.
+//!
+//! A project's *own* cluster is one that was started for it alone. Its process *announces* itself with a file in the user's state
+//! directory, where `clusters` finds it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +13,6 @@ use std::time::Duration;
 use mesita_client::cluster::options::ClusterOptions;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
-use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Reporter, Result};
@@ -22,7 +24,7 @@ use crate::containers::ServiceContainer;
 use crate::local::held_ports;
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::ProjectState;
-use crate::local::spawn::start_cluster;
+use crate::local::spawn::{WhenUnused, start_cluster};
 use crate::workload::Workload;
 use crate::{leftovers, owners, start};
 
@@ -63,12 +65,14 @@ impl ClusterFinder<'_> {
             return self.connect(ProjectCluster::named(address, self.project, options)?).await.map(Some);
         }
         if clusters::of_project(self.project).is_none() {
-            let mut owners = self.containers.iter().filter_map(|one| clusters::of_data_dir(one.data_dir()?));
+            let mut owners =
+                self.containers.iter().filter_map(|container| clusters::of_data_dir(container.data_dir()?));
             if let Some(own) = owners.find(|own| own.project.name == self.project.name) {
                 return self.connect_own(own).await.map(Some);
             }
         }
-        match Box::pin(start::find_cluster(self.project, false, true, options, self.reporter)).await? {
+        let eligible = start::EligibleClusters { of_other_run: false, local_node: true };
+        match Box::pin(start::find_cluster(self.project, eligible, options, self.reporter)).await? {
             Some((cluster, _)) => self.connect(*cluster).await.map(Some),
             None => Ok(None),
         }
@@ -77,6 +81,7 @@ impl ClusterFinder<'_> {
     /// The cluster of the project. If its process is gone but its data is there, as after a reboot, it is started again.
     pub(crate) async fn find(&self) -> Result<Option<FoundCluster>> {
         let running = self.running().await?;
+        // Without a state directory, this user has no cluster to start again.
         let Ok(state) = ProjectState::of(self.project.clone()) else { return Ok(running) };
         let data_dir = state.data_dir();
         let found = match running {
@@ -87,14 +92,16 @@ impl ClusterFinder<'_> {
                 None => {
                     // The cluster keeps the folder from which it was deployed last.
                     let earlier = state.started.map_or(state.project, |record| record.project);
-                    let own = start_cluster(&ProjectState::of(earlier)?, true, WAIT_TIMEOUT).await?;
+                    let own =
+                        start_cluster(&ProjectState::of(earlier)?, WhenUnused::End, WAIT_TIMEOUT).await?;
                     return self.connect_own(own).await.map(Some);
                 }
             },
         };
         // The command that has started the cluster was killed before it could record that.
-        if let Some(own) =
-            found.cluster.own.as_ref().filter(|own| state.started.is_none() && own.uses(&data_dir))
+        if state.started.is_none()
+            && let Some(own) = &found.cluster.own
+            && own.uses(&data_dir)
         {
             ProjectState::of(own.project.clone())?.record_start()?;
         }
@@ -112,7 +119,7 @@ impl ClusterFinder<'_> {
         }
         let state = ProjectState::of(self.project.clone())?;
         let held = held_ports::hold(apps, &settings::node_config(self.settings)?);
-        let started = start_cluster(&state, true, WAIT_TIMEOUT).await;
+        let started = start_cluster(&state, WhenUnused::End, WAIT_TIMEOUT).await;
         drop(held);
         match started {
             Ok(own) => self.connect_own(own).await,
@@ -127,17 +134,17 @@ impl ClusterFinder<'_> {
     }
 
     async fn connect(&self, cluster: ProjectCluster) -> Result<FoundCluster> {
-        let (name, address) = (self.project.title(), cluster.target.address());
+        let name = self.project.title();
+        let address = cluster.target.address();
         let client = ProjectClient::new(&cluster.target, &name)?;
         if client.is_supported().await? {
             return Ok(FoundCluster { cluster, client });
         }
-        let remedy = cluster.own.as_ref().map_or_else(
-            || "upgrade its masters, or use `mesita up` and `mesita down`".to_owned(),
-            |_| {
-                format!("end it with `mesita down -p {name}`, and run this command again; named volumes stay")
-            },
-        );
+        let remedy = if cluster.own.is_some() {
+            format!("end it with `mesita down -p {name}`, and run this command again; named volumes stay")
+        } else {
+            "upgrade its masters, or use `mesita up` and `mesita down`".to_owned()
+        };
         let problem = format!(
             "the cluster of {name} at {address} is of an earlier version, without the API for projects"
         );
@@ -151,22 +158,30 @@ impl ClusterFinder<'_> {
 /// # Errors
 /// No cluster is found, or it does not start.
 pub async fn of_current_folder(options: &ClusterOptions, reporter: &dyn Reporter) -> Result<Target> {
-    let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
-    let lost = project.filter(|project| clusters::of_project(project).is_none());
-    if let Some(record) = lost.and_then(|project| ProjectState::of(project).ok()?.started) {
-        let state = ProjectState::of(record.project)?;
-        let data_dir = state.data_dir().canonicalize().ok();
-        let running = owners::containers(&state.project.title()).await?;
-        if running.iter().any(|container| data_dir.as_deref().is_some_and(|own| container.has_data_dir(own)))
-        {
-            let _lock = ProjectLock::take(&state.project, WAIT_TIMEOUT, reporter).await?;
-            // Another command may have started or removed the cluster meanwhile.
-            if state.data_dir().exists() && announced(&state.data_dir()).await?.is_none() {
-                start_cluster(&state, true, WAIT_TIMEOUT).await?;
-            }
-        }
+    if let Some(project) = cluster_search::project_of_current_folder(options)
+        && clusters::of_project(&project).is_none()
+    {
+        restart_lost_cluster(project, reporter).await?;
     }
     cluster_search::of_current_folder(options, reporter).await
+}
+
+/// Starts the background cluster of a project again if its containers run without it.
+async fn restart_lost_cluster(project: Project, reporter: &dyn Reporter) -> Result<()> {
+    // Without the record of a start, or without a data directory, there is no such cluster.
+    let Ok(ProjectState { started: Some(record), .. }) = ProjectState::of(project) else { return Ok(()) };
+    let state = ProjectState::of(record.project)?;
+    let Ok(data_dir) = state.data_dir().canonicalize() else { return Ok(()) };
+    let running = owners::containers(&state.project.title()).await?;
+    if !running.iter().any(|container| container.has_data_dir(&data_dir)) {
+        return Ok(());
+    }
+    let _lock = ProjectLock::take(&state.project, WAIT_TIMEOUT, reporter).await?;
+    // Another command may have started or removed the cluster meanwhile.
+    if state.data_dir().exists() && announced(&state.data_dir()).await?.is_none() {
+        start_cluster(&state, WhenUnused::End, WAIT_TIMEOUT).await?;
+    }
+    Ok(())
 }
 
 /// Waits until the process that uses a data directory has announced its cluster. `None` if no process uses it.

@@ -34,7 +34,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ProjectCluster {
     /// Its address, with the token and the name of the project.
     pub target: Target,
-    /// Its announcement, if it was started for the project.
+    /// Its process, if it was started for this project alone. `None` for a cluster that serves others, too, such as a node.
     pub own: Option<RunningCluster>,
 }
 
@@ -60,14 +60,30 @@ struct Candidate {
     may_be_node: bool,
 }
 
+/// Where a cluster runs a project.
+enum Presence {
+    /// On the Docker engine of this command.
+    ThisEngine,
+    OtherEngine,
+    Absent,
+}
+
+/// The compose project whose cluster a command looks for. `None` if the user names a cluster, or the folder has no project.
+pub(crate) fn project_of_current_folder(options: &ClusterOptions) -> Option<Project> {
+    if options.addr.is_some() {
+        return None;
+    }
+    // The only error is a current directory that was removed, and so has no project.
+    folder::meant().ok().filter(|project| project.name.is_some())
+}
+
 /// The target of a command that has no definitions: the cluster that the user names, else the one that runs the project
 /// of the current folder, else the one that [`Target::find`] chooses.
 ///
 /// # Errors
 /// The address is malformed, the choice is ambiguous, or the project only runs on another engine.
 pub async fn of_current_folder(options: &ClusterOptions, reporter: &dyn Reporter) -> Result<Target> {
-    let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
-    let Some(project) = project else { return any_cluster(options) };
+    let Some(project) = project_of_current_folder(options) else { return any_cluster(options) };
     let Search::Found(cluster) = search(&project, options).await? else { return fallback(&project, options) };
     if let Some(origin) = cluster.origin(&project).filter(|origin| project.is_copy_of(origin)) {
         reporter.warning(&project.copy_warning(&origin));
@@ -89,21 +105,21 @@ pub fn any_cluster(options: &ClusterOptions) -> Result<Target> {
 /// The choice is ambiguous, or it is the cluster of a project with the same name on another engine.
 pub fn fallback(project: &Project, options: &ClusterOptions) -> Result<Target> {
     let target = Target::find(options.addr.as_deref())?;
-    let engine = EngineChoice::current();
-    let namesake = target::running_at(&target).filter(|cluster| {
-        let is_meant =
-            options.addr.is_none() && project.name.is_some() && cluster.project.name == project.name;
-        is_meant && engine.differs_from(cluster.engine.as_deref())
-    });
-    match namesake {
-        Some(_) => Err(on_other_engine(project, &target)),
-        None => Ok(target.with_token(options.token()?).with_project(project)),
+    if options.addr.is_none()
+        && project.name.is_some()
+        && let Some(cluster) = target::running_at(&target)
+        && cluster.project.name == project.name
+        && EngineChoice::current().differs_from(cluster.engine.as_deref())
+    {
+        return Err(on_other_engine(project, &target));
     }
+    Ok(target.with_token(options.token()?).with_project(project))
 }
 
 /// The error for a project that does not run on the engine of this command, but in the cluster `other`.
 pub fn on_other_engine(project: &Project, other: &Target) -> ClientError {
-    let (title, address) = (project.title(), other.address());
+    let title = project.title();
+    let address = other.address();
     let message =
         format!("{title} does not run on this Docker engine; the {title} at {address} uses another one");
     ClientError::not_found(message).hint(format!("`--addr {address}` names that cluster"))
@@ -163,7 +179,7 @@ fn candidates() -> Vec<Candidate> {
     };
     let nodes = clusters::nodes().into_iter().map(|node| of(node, true));
     let mut all: Vec<Candidate> =
-        nodes.chain(clusters::list().into_iter().map(|one| of(one, false))).collect();
+        nodes.chain(clusters::list().into_iter().map(|cluster| of(cluster, false))).collect();
     let target = Target::at_default_port();
     if !all.iter().any(|candidate| candidate.target.is_at(&target)) {
         all.push(Candidate { target, engine: None, may_be_node: true });
@@ -173,14 +189,17 @@ fn candidates() -> Vec<Candidate> {
 
 impl Candidate {
     async fn ask(self, project: &Project, has_token: bool) -> Search {
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.runs_here(project, has_token)).await;
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.presence(project, has_token)).await;
         let answer = answer.unwrap_or_else(|_| Err(ClientError::with(Exit::TimedOut, "it does not answer")));
         match answer {
-            Ok(Some(true)) => Search::Found(Box::new(ProjectCluster { target: self.target, own: None })),
-            Ok(Some(false)) => Search::OtherEngine(self.target),
-            Ok(None) => Search::Absent,
+            Ok(Presence::ThisEngine) => {
+                Search::Found(Box::new(ProjectCluster { target: self.target, own: None }))
+            }
+            Ok(Presence::OtherEngine) => Search::OtherEngine(self.target),
+            Ok(Presence::Absent) => Search::Absent,
             Err(error) if self.may_hide_project(&error).await => {
-                let (address, title) = (self.target.address(), project.title());
+                let address = self.target.address();
+                let title = project.title();
                 let message = format!("the cluster at {address} cannot say whether it runs {title}: {error}");
                 Search::Undecided(ClientError { message, ..error })
             }
@@ -208,18 +227,19 @@ impl Candidate {
         self.target.get(PATH).await
     }
 
-    /// Whether the cluster runs the project with the engine of this command. `None` if it does not have the project.
-    async fn runs_here(&self, project: &Project, has_token: bool) -> Result<Option<bool>> {
-        let name = project.name.as_deref().unwrap_or_default();
+    /// Asks the cluster whether it has the project, and finds out on which engine.
+    async fn presence(&self, project: &Project, has_token: bool) -> Result<Presence> {
+        let Some(name) = &project.name else { return Ok(Presence::Absent) };
         let apps = apps_of(&MarathonClient::new(&self.target)?, name).await?;
         if apps.is_empty() {
-            return Ok(None);
+            return Ok(Presence::Absent);
         }
         if let Some(engine) = &self.engine {
-            return Ok(Some(*engine == EngineChoice::current().address));
+            let is_same = *engine == EngineChoice::current().address;
+            return Ok(if is_same { Presence::ThisEngine } else { Presence::OtherEngine });
         }
         if owners::has_container_here(name, &self.target).await? {
-            return Ok(Some(true));
+            return Ok(Presence::ThisEngine);
         }
         let status = self.status().await?;
         let has_containers = apps.iter().any(|app| app.image().is_some() && app.tasks_running > 0);
@@ -233,7 +253,12 @@ impl Candidate {
             || peers.is_empty()
             || peers.iter().any(|peer| host::is_own(peer.trim_matches(['[', ']'])));
         let has_several_machines = peers.len() + status.agent_node_count > 1;
-        Ok(Some(is_here && (has_several_machines || !has_containers)))
+        // This engine has none of its containers. A single machine that runs some must use another engine.
+        if is_here && (has_several_machines || !has_containers) {
+            Ok(Presence::ThisEngine)
+        } else {
+            Ok(Presence::OtherEngine)
+        }
     }
 }
 

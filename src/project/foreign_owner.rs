@@ -14,7 +14,7 @@ use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_definitions::listed::ListedFailure;
 
 use super::cluster_search::apps_of;
-use super::owners::{RunningContainer, containers};
+use super::owners::containers;
 use super::sources::{ComposeServices, Definitions};
 use crate::deployments::stop;
 use crate::local::project_state::ProjectState;
@@ -63,35 +63,36 @@ pub async fn check(definitions: &Definitions, starter: Starter<'_>) -> Result<()
     if found.is_empty() {
         return Ok(());
     }
-    let (own_framework, own_directory, is_temporary) = match starter {
-        Starter::New(data_dir) => {
-            (None, data_dir.and_then(|path| path.canonicalize().ok()), data_dir.is_none())
+    let is_temporary = match starter {
+        Starter::New(None) => true,
+        Starter::New(Some(data_dir)) => {
+            // A directory that does not exist yet has no containers.
+            if let Ok(data_dir) = data_dir.canonicalize() {
+                found.retain(|container| !container.has_data_dir(&data_dir));
+            }
+            false
         }
         Starter::Cluster(target) => {
             // The agent decides for a cluster that has only just started.
             let Some(own) = MarathonClient::new(target)?.framework_id().await? else { return Ok(()) };
-            (
-                Some(own),
-                None,
-                target::running_at(target).is_some_and(|cluster| !cluster.is_background && !cluster.is_node),
-            )
+            found.retain(|container| !container.is_of(Some(&own)));
+            target::running_at(target).is_some_and(|cluster| !cluster.is_background && !cluster.is_node)
         }
     };
-    let is_foreign = |container: &RunningContainer| {
-        let Some((framework, directory, is_other_temporary)) = &container.cluster else { return true };
-        let is_own = Some(framework) == own_framework.as_ref() || Some(directory) == own_directory.as_ref();
-        // Two temporary clusters may run a service if they share no data. The agent knows what it mounts.
-        !(is_own || is_temporary && *is_other_temporary)
-    };
-    let Some(foreign) = found.into_iter().find(is_foreign) else { return Ok(()) };
-    let error = ClientError::with(Exit::DeploymentFailed, foreign.refusal);
-    let background = ProjectState::of(definitions.project()?).ok().map(|state| state.data_dir());
-    match (foreign.cluster, background.and_then(|path| path.canonicalize().ok())) {
-        (Some((_, directory, _)), Some(background)) if directory == background => {
-            Err(error.hint("`mesita up -d` continues with that cluster, and `mesita down` ends it"))
-        }
-        _ => Err(error),
+    // Two temporary clusters may run a service if they share no data. The agent knows what it mounts.
+    if is_temporary {
+        found.retain(|container| container.cluster.as_ref().is_none_or(|cluster| !cluster.is_temporary));
     }
+    let Some(foreign) = found.first() else { return Ok(()) };
+    let error = ClientError::with(Exit::DeploymentFailed, &foreign.refusal);
+    // If the data directory of the project's background cluster is not found, only the hint is missing.
+    if let Ok(state) = ProjectState::of(definitions.project()?)
+        && let Ok(data_dir) = state.data_dir().canonicalize()
+        && foreign.has_data_dir(&data_dir)
+    {
+        return Err(error.hint("`mesita up -d` continues with that cluster, and `mesita down` ends it"));
+    }
+    Err(error)
 }
 
 /// Notices that an agent refuses a service because another owner runs it.
@@ -109,7 +110,7 @@ impl<'a> RefusalWatch<'a> {
     /// The cluster does not answer.
     pub async fn begin(client: &'a MarathonClient, services: Option<ComposeServices>) -> Result<Self> {
         let mut watch = Self { client, services, before: BTreeMap::new() };
-        watch.before = watch.apps().await?;
+        watch.before = watch.last_failures().await?;
         Ok(watch)
     }
 
@@ -126,13 +127,13 @@ impl<'a> RefusalWatch<'a> {
             },
             refusal = Box::pin(self.next_refusal()) => refusal,
         };
-        if let Err(error) = Box::pin(self.withdraw()).await {
+        if let Err(error) = Box::pin(self.remove_new_services()).await {
             tracing::warn!("the cluster keeps trying to start the services: {error}");
         }
         Err(ClientError::with(Exit::DeploymentFailed, refusal))
     }
 
-    async fn apps(&self) -> Result<LastFailures> {
+    async fn last_failures(&self) -> Result<LastFailures> {
         let Some(services) = &self.services else { return Ok(BTreeMap::new()) };
         let apps = apps_of(self.client, &services.project).await?.into_iter();
         let own = apps.filter(|app| services.ids.contains(&app.id));
@@ -150,18 +151,19 @@ impl<'a> RefusalWatch<'a> {
 
     async fn refusal(&self) -> Option<String> {
         // The work itself reports a cluster that does not answer.
-        new_refusal(&self.apps().await.ok()?, &self.before).map(str::to_owned)
+        new_refusal(&self.last_failures().await.ok()?, &self.before).map(str::to_owned)
     }
 
-    async fn withdraw(&self) -> Result<()> {
-        let apps = self.apps().await?;
+    async fn remove_new_services(&self) -> Result<()> {
+        let apps = self.last_failures().await?;
         let mut new = self.client.list().await?;
         new.retain(|service| !self.before.contains_key(&service.id) && apps.contains_key(&service.id));
-        stop::withdraw(self.client, &new).await
+        stop::remove_without_waiting(self.client, &new).await
     }
 }
 
-/// The refusal of a task that has failed since `before`.
+/// The refusal of a task that has failed since `before`. Marathon's record of a failure has only a message, so agents
+/// put a fixed phrase into it.
 fn new_refusal<'a>(apps: &'a LastFailures, before: &LastFailures) -> Option<&'a str> {
     let earlier = |id: &str| Some(&before.get(id)?.as_ref()?.task_id);
     let new =

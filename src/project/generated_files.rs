@@ -21,10 +21,8 @@ use mesita_client::local::project::Project;
 use mesita_client::{ClientError, Result};
 use mesita_os::files::{create_private, passable_directory, private_directory, private_options};
 
-use crate::local::project_state::{ProjectState, is_at};
+use crate::local::project_state::{LOCK_FILE, ProjectState, is_at};
 
-/// Name of the file on which each command that holds the directory has a shared lock.
-const LOCK_FILE: &str = "lock";
 /// Name of the file that lets the directory stay until `mesita down`.
 const KEEP_FILE: &str = "keep";
 /// Maximum number of attempts to lock a directory that other commands remove at the same time.
@@ -38,6 +36,7 @@ pub struct GeneratedFiles {
     directory: PathBuf,
     /// Data directory of the project's cluster in the background. It exists until `mesita down`.
     background_data: PathBuf,
+    /// Each command that holds the directory has a shared lock on this file.
     lock: File,
 }
 
@@ -46,7 +45,8 @@ impl GeneratedFiles {
     /// project has files to write, and then writing them fails with an error for the user.
     pub fn hold(project: Project) -> Option<Self> {
         let state = ProjectState::of(project).ok()?;
-        let (directory, background_data) = (state.files(), state.data_dir());
+        let directory = state.files();
+        let background_data = state.data_dir();
         let held = Self::hold_at(state.project, directory, background_data);
         held.inspect_err(|error| tracing::debug!("there is no place for generated files: {error}")).ok()
     }
@@ -120,13 +120,12 @@ impl GeneratedFiles {
 
 impl Drop for GeneratedFiles {
     fn drop(&mut self) {
-        match self.remove_if_unneeded() {
-            // `mesita down` may remove the same directory at this moment.
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                let directory = self.directory.display();
-                tracing::warn!("{directory} cannot be removed: {error}; `mesita down` removes it");
-            }
-            _ => {}
+        // `mesita down` may remove the same directory at this moment.
+        if let Err(error) = self.remove_if_unneeded()
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            let directory = self.directory.display();
+            tracing::warn!("{directory} cannot be removed: {error}; `mesita down` removes it");
         }
     }
 }
@@ -140,7 +139,7 @@ fn try_hold(directory: &Path) -> io::Result<Option<File>> {
     };
     // This waits only while another command removes the directory.
     lock.lock_shared()?;
-    Ok(is_at(&lock, &path).then_some(lock))
+    Ok(if is_at(&lock, &path) { Some(lock) } else { None })
 }
 
 fn create_lock(directory: &Path, path: &Path) -> io::Result<File> {
@@ -172,7 +171,8 @@ mod tests {
     #[test]
     fn the_last_command_removes_the_files() {
         let place = tempfile::tempdir().expect("a directory");
-        let (first, second) = (hold(place.path()), hold(place.path()));
+        let first = hold(place.path());
+        let second = hold(place.path());
         let secret = write_secret(place.path());
         drop(first);
         assert!(secret.exists(), "the second command still needs it");

@@ -9,7 +9,7 @@ use mesita_client::services::names::{display_name, service_of};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_docker::containerizer::Reaper;
 use mesita_node::DirectoryUse;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// Ends the processes, containers and networks that the killed node of a data directory left behind. Returns the names of
 /// the services to which they belonged.
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 pub async fn end_leftovers(reaper: &Reaper, project: &Project, data_dir: &Path) -> Result<BTreeSet<String>> {
     // Without a directory, no node can have started.
     let Ok(data_dir) = data_dir.canonicalize() else { return Ok(BTreeSet::new()) };
-    // Keep this value until the end, as in `reap`.
+    // This value locks the directory until the end, so that no node starts there meanwhile.
     let directory_use = check_use(data_dir.clone()).await?;
     if matches!(directory_use, DirectoryUse::Running) {
         return Err(ClientError::new(format!("a node still uses {}", data_dir.display())));
@@ -81,20 +81,39 @@ pub async fn clean_up_before_start(project: &Project, reporter: &dyn Reporter) -
 /// This user may not look into the directory.
 pub async fn check_use(data_dir: PathBuf) -> Result<DirectoryUse> {
     let checked = tokio::task::spawn_blocking(move || DirectoryUse::check(&data_dir)).await;
-    checked
-        .map_err(|error| error.to_string())
-        .and_then(|checked| checked.map_err(|error| error.to_string()))
-        .map_err(|problem| {
-            ClientError::new(format!("it is unknown whether the node runs: {problem}"))
-                .hint("run this command as the user of the node, or with sudo")
-        })
+    let problem = match checked {
+        Ok(Ok(directory_use)) => return Ok(directory_use),
+        Ok(Err(error)) => error.to_string(),
+        Err(panic) => panic.to_string(),
+    };
+    Err(ClientError::new(format!("it is unknown whether the node runs: {problem}"))
+        .hint("run this command as the user of the node, or with sudo"))
+}
+
+/// One thing that a killed cluster has left behind, as `mesita reap` prints it for programs.
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    /// The task of a container.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<String>,
+    /// The sandbox of a process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sandbox: Option<String>,
+    kind: &'static str,
+    name: String,
+}
+
+impl Finding {
+    fn new(kind: &'static str, name: String) -> Self {
+        Self { task: None, sandbox: None, kind, name }
+    }
 }
 
 /// What was found, and removed unless the command only lists it.
 #[derive(Default)]
 pub struct Findings {
-    /// Each finding as JSON.
-    pub items: Vec<Value>,
+    /// Each finding for programs.
+    pub items: Vec<Finding>,
     /// Each finding as a sentence.
     pub lines: Vec<String>,
     /// The name of each finding.
@@ -124,17 +143,15 @@ impl Findings {
     }
 
     /// Notes one thing that was found.
-    fn add(&mut self, kind: &str, name: &str, mut item: Value, line: String) {
-        item["kind"] = kind.into();
-        item["name"] = name.into();
-        self.items.push(item);
+    fn add(&mut self, finding: Finding, line: String) {
+        self.ids.push(finding.name.clone());
+        self.items.push(finding);
         self.lines.push(line);
-        self.ids.push(name.to_owned());
     }
 
     /// Notes something that was removed, or that a dry run would remove.
-    pub fn add_removed(&mut self, kind: &str, name: &str, dry_run: bool) {
-        self.add(kind, name, json!({}), format!("{} the {kind} {name}", did(dry_run)));
+    pub fn add_removed(&mut self, kind: &'static str, name: &str, dry_run: bool) {
+        self.add(Finding::new(kind, name.to_owned()), format!("{} the {kind} {name}", removal_verb(dry_run)));
     }
 
     async fn containers(&mut self, reaper: &Reaper, leftovers: &Leftovers, dry_run: bool) {
@@ -144,8 +161,11 @@ impl Findings {
                     reaped.without_engine.map(|problem| format!("containers were not checked: {problem}"));
                 self.lines.extend(unchecked);
                 for mesita_docker::containerizer::Orphan { container, task } in reaped.orphans {
-                    let line = format!("{} the container {container} (task {task})", did(dry_run));
-                    self.add("container", &container, json!({ "task": task }), line);
+                    let line = format!("{} the container {container} (task {task})", removal_verb(dry_run));
+                    self.add(
+                        Finding { task: Some(task.clone()), ..Finding::new("container", container) },
+                        line,
+                    );
                     self.tasks.insert(task);
                 }
                 for network in reaped.networks {
@@ -163,11 +183,12 @@ impl Findings {
             tokio::task::spawn_blocking(move || mesita_node::reap_processes(&leftovers, dry_run)).await;
         match reaped.map_err(std::io::Error::other).and_then(|reaped| reaped) {
             Ok(processes) => {
-                let did = if dry_run { "would end" } else { "ended" };
+                let verb = if dry_run { "would end" } else { "ended" };
                 for process in processes {
-                    let (pid, sandbox) = (process.pid.to_string(), process.sandbox.display().to_string());
-                    let line = format!("{did} the process {pid} (of {sandbox})");
-                    self.add("process", &pid, json!({ "sandbox": sandbox }), line);
+                    let pid = process.pid.to_string();
+                    let sandbox = process.sandbox.display().to_string();
+                    let line = format!("{verb} the process {pid} (of {sandbox})");
+                    self.add(Finding { sandbox: Some(sandbox), ..Finding::new("process", pid) }, line);
                     self.tasks.extend(task_of(&process.sandbox));
                 }
             }
@@ -187,7 +208,7 @@ impl Findings {
     }
 }
 
-fn did(dry_run: bool) -> &'static str {
+fn removal_verb(dry_run: bool) -> &'static str {
     if dry_run { "would remove" } else { "removed" }
 }
 
@@ -206,5 +227,13 @@ mod tests {
         let sandbox = "/data/agent-0/work/slaves/S0/frameworks/F/executors/web.instance-1._app.1/runs/c";
         assert_eq!(task_of(Path::new(sandbox)).as_deref(), Some("web.instance-1._app.1"));
         assert_eq!(task_of(Path::new("/data/executors")), None);
+    }
+
+    #[test]
+    fn programs_get_only_the_members_that_a_finding_has() {
+        let container = Finding { task: Some("t".to_owned()), ..Finding::new("container", "c".to_owned()) };
+        let printed =
+            serde_json::to_string(&[container, Finding::new("network", "n".to_owned())]).expect("JSON");
+        assert_eq!(printed, r#"[{"task":"t","kind":"container","name":"c"},{"kind":"network","name":"n"}]"#);
     }
 }

@@ -1,4 +1,4 @@
-//! A single task of a service, as a part of its project.
+//! The one-off container of `mesita compose run`: a single task of a service, as a part of its project.
 //!
 //! 1. [`OneOffTask::mark`] turns the service in an [`Apply`] into the task. If it ends with its client, the cluster only
 //!    creates its container, so that the client can attach before the first output.
@@ -66,7 +66,7 @@ impl OneOffTask {
 
     /// Makes the request run this task instead of its service, which stays as it is in the cluster.
     pub fn mark(&self, apply: &mut Apply) {
-        for own in apply.services.iter_mut().filter(|one| service_name(one) == self.service) {
+        for own in apply.services.iter_mut().filter(|service| service_name(service) == self.service) {
             let id = format!("{}-run-{}", app_id_of(own), &self.slug[..8]);
             set_app_id(own, id);
             own.identity.labels.insert(compose_labels::SLUG.to_owned(), self.slug.clone());
@@ -81,7 +81,8 @@ impl OneOffTask {
     pub async fn container_id(&self, engine: &ProjectContainers) -> Result<Option<String>> {
         match engine.client.read_container(self.name()).await {
             // The engine also takes the name for the beginning of an id.
-            Ok(found) => Ok(found.id.filter(|_| found.name == Some(format!("/{}", self.name())))),
+            Ok(found) if found.name != Some(format!("/{}", self.name())) => Ok(None),
+            Ok(found) => Ok(found.id),
             Err(error) if is_absent(&error) => Ok(None),
             Err(error) => Err(engine_error(error)),
         }
@@ -115,7 +116,9 @@ impl OneOffTask {
     pub async fn discard(&self, client: &ProjectClient, engine: &ProjectContainers) -> Result<()> {
         let services = Some([self.name().to_owned()].into());
         let removal = Removal { services, stop_timeout_seconds: Some(0), ..Removal::default() };
-        client.verdict(client.change(&ProjectChange::Remove(removal)).await?.release).await?;
+        let receipt = client.change(&ProjectChange::Remove(removal)).await?;
+        // Whatever the verdict is, the engine removes a container that has stayed.
+        client.verdict(receipt.release).await?;
         let Some(id) = self.container_id(engine).await? else { return Ok(()) };
         engine.change(&id, ContainerChange::Remove { with_volumes: true }).await
     }

@@ -33,7 +33,7 @@ impl OrphanPolicy {
         let declared = project
             .services
             .iter()
-            .map(|(name, one)| one.replica.as_ref().map_or(name, |replica| &replica.service));
+            .map(|(name, service)| service.replica.as_ref().map_or(name, |replica| &replica.service));
         Self {
             project: Some(project.name.clone()),
             defined: defined.cloned().collect(),
@@ -49,9 +49,11 @@ impl OrphanPolicy {
 
     /// The orphans that a release removes, and those that stay. A replica that its service no longer has always goes.
     pub fn divide<'a>(&self, list: impl Iterator<Item = &'a Service>) -> (Vec<Service>, Vec<Service>) {
-        let goes = |one: &Service| {
+        let goes = |service: &Service| {
             self.removes
-                || self.declared.contains(one.replica.as_ref().map_or(&one.name, |replica| &replica.service))
+                || self
+                    .declared
+                    .contains(service.replica.as_ref().map_or(&service.name, |replica| &replica.service))
         };
         list.filter(|service| self.is_orphan(service)).cloned().partition(goes)
     }
@@ -79,9 +81,9 @@ impl OrphanPolicy {
         Ok(())
     }
 
-    /// The services that stay, if the others are removed.
+    /// The services that a release must keep when it removes all others. `None` if orphans stay.
     pub(super) fn kept_services(&self) -> Option<BTreeSet<String>> {
-        self.removes.then(|| self.defined.clone())
+        if self.removes { Some(self.defined.clone()) } else { None }
     }
 
     /// Says what happens to the orphans among these services.

@@ -1,4 +1,4 @@
-//! The containers of a project that run on this engine, with their owners.
+//! The containers of a project that run on this engine, with their owners: Docker Compose, or a cluster of mesita.
 
 use std::path::PathBuf;
 
@@ -11,21 +11,32 @@ use mesita_client::{ClientError, Result};
 pub struct RunningContainer {
     /// ID of the app of its service.
     pub(super) app: String,
-    /// The framework and the data directory of its cluster, and whether that is temporary. `None` for Docker Compose.
-    pub(super) cluster: Option<(String, PathBuf, bool)>,
-    /// Names the container, its owner and the command that ends it.
+    /// `None` for a container of Docker Compose.
+    pub(super) cluster: Option<OwningCluster>,
+    /// The message for a command that may not touch it. It names the container, its owner and the command that ends it.
     pub refusal: String,
+}
+
+/// The cluster that has started a container.
+#[derive(Debug)]
+pub(super) struct OwningCluster {
+    /// ID of the Mesos framework that runs its services.
+    pub(super) framework_id: String,
+    /// Data directory of the node.
+    pub(super) data_dir: PathBuf,
+    /// Whether that directory is removed when the cluster ends.
+    pub(super) is_temporary: bool,
 }
 
 impl RunningContainer {
     /// Whether it belongs to the cluster with this data directory.
     pub fn has_data_dir(&self, directory: &std::path::Path) -> bool {
-        self.cluster.as_ref().is_some_and(|(_, own, _)| own == directory)
+        self.cluster.as_ref().is_some_and(|cluster| cluster.data_dir == directory)
     }
 
     /// Whether it belongs to the cluster with this framework.
     pub fn is_of(&self, framework: Option<&str>) -> bool {
-        self.cluster.as_ref().is_some_and(|(own, ..)| Some(own.as_str()) == framework)
+        self.cluster.as_ref().is_some_and(|cluster| Some(cluster.framework_id.as_str()) == framework)
     }
 }
 
@@ -41,9 +52,11 @@ pub async fn containers(project: &str) -> Result<Vec<RunningContainer>> {
         app: mesita_compose::apps::app_id(project, &container.service),
         refusal: container.refusal(project),
         cluster: match container.owner {
-            ContainerOwner::Mesita { node, framework, .. } => {
-                Some((framework, node.directory, node.is_temporary))
-            }
+            ContainerOwner::Mesita { node, framework, .. } => Some(OwningCluster {
+                framework_id: framework,
+                data_dir: node.directory,
+                is_temporary: node.is_temporary,
+            }),
             ContainerOwner::Compose { .. } => None,
         },
     });

@@ -1,6 +1,7 @@
 //! From a compose project to the request that makes a cluster run it.
 //!
-//! [`assemble`] makes an [`Apply`] of the apps of a plan. [`preview`] needs no plan, and so builds and writes nothing.
+//! [`assemble`] makes an [`Apply`] of apps whose images and files are ready. [`preview`] makes the apps itself, and builds and
+//! writes nothing. The cluster records each such request as a numbered *release*.
 //!
 //! This module does not decide which containers are replaced, or in which order. The cluster does.
 
@@ -96,7 +97,8 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &Releas
         let machine = host::detect(&loaded.project.folder);
         fit(&mut apps, f64::from(machine.cpus), machine.mem_mib as f64);
     }
-    let (engine, graph) = (Engine::default(), ServiceGraph::of_project(&loaded.project));
+    let engine = Engine::default();
+    let graph = ServiceGraph::of_project(&loaded.project);
     let cluster = match &options.remote {
         Some(target) => ClusterArchives::of(target).await?,
         None => None,
@@ -109,7 +111,7 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &Releas
     let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
     Ok(Apply {
         services: try_join_all(definitions).await?,
-        remove_all_but: options.removes_orphans.then(|| defined.cloned().collect()),
+        remove_all_but: if options.removes_orphans { Some(defined.cloned().collect()) } else { None },
         goal: options.goal,
         stops_first: options.acts_as_compose,
         takes_over: options.acts_as_compose,
@@ -169,14 +171,19 @@ async fn definition(
     if !extras.exposed_ports.is_empty() || extras.has_private_cgroups {
         inputs.push(json!([extras.exposed_ports, extras.has_private_cgroups]).to_string());
     }
-    inputs.extend(options.has_v1_names.then(|| "v1-names".to_owned()));
+    if options.has_v1_names {
+        inputs.push("v1-names".to_owned());
+    }
     let mut labels = options.labels.clone();
     labels.insert(compose_labels::WORKING_DIR.to_owned(), project.folder.display().to_string());
     labels.insert(compose_labels::DEPENDS_ON.to_owned(), graph.label(&name));
-    labels.extend(image.map(|id| (compose_labels::IMAGE.to_owned(), id)));
-    let hash = loaded.hashed_texts.get(&name).map(|text| config_hash(text));
-    labels.extend(hash.map(|hash| (compose_labels::CONFIG_HASH.to_owned(), hash)));
-    let (networks, volumes) = resources_of(project, service);
+    if let Some(id) = image {
+        labels.insert(compose_labels::IMAGE.to_owned(), id);
+    }
+    if let Some(text) = loaded.hashed_texts.get(&name) {
+        labels.insert(compose_labels::CONFIG_HASH.to_owned(), config_hash(text));
+    }
+    let OwnResources { networks, volumes } = resources_of(project, service);
     let is_named = options.named.is_empty() || options.named.contains(&name);
     Ok(ServiceDefinition {
         app: app.document(),
@@ -198,25 +205,36 @@ async fn image_id(engine: &Engine, image: &str) -> Result<Option<String>> {
     Ok(found.map_err(ClientError::of)?.and_then(|image| image.id))
 }
 
-/// The networks and the volumes that the project creates for these services: their keys, by their names in the engine.
-pub fn resources_of<'a>(
+/// Networks and volumes that a project creates: their keys in the compose file, by their names in the engine.
+#[derive(Default)]
+pub(crate) struct OwnResources {
+    pub(crate) networks: BTreeMap<String, String>,
+    pub(crate) volumes: BTreeMap<String, String>,
+}
+
+/// The networks and the volumes that the project creates for these services.
+pub(crate) fn resources_of<'a>(
     project: &Project,
     services: impl IntoIterator<Item = &'a Service>,
-) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
-    let (mut networks, mut volumes) = (BTreeMap::new(), BTreeMap::new());
+) -> OwnResources {
+    let mut networks = BTreeMap::new();
+    let mut volumes = BTreeMap::new();
     for service in services {
         if let NetworkMode::Networks(joined) = &service.networking.mode {
-            let defined = joined.iter().filter_map(|one| project.networks.get_key_value(&one.name));
+            let defined = joined.iter().filter_map(|network| project.networks.get_key_value(&network.name));
             let own = defined.filter(|(_, network)| !network.is_external);
             networks.extend(own.map(|(key, network)| (network.name.clone(), key.clone())));
         }
         for mount in &service.mounts {
             let MountSource::Volume { name: Some(key), .. } = &mount.source else { continue };
-            let own = project.volumes.get(key).filter(|volume| !volume.is_external);
-            volumes.extend(own.map(|volume| (volume.name.clone(), key.clone())));
+            if let Some(volume) = project.volumes.get(key)
+                && !volume.is_external
+            {
+                volumes.insert(volume.name.clone(), key.clone());
+            }
         }
     }
-    (networks, volumes)
+    OwnResources { networks, volumes }
 }
 
 /// Makes the reservations of the apps minimal if they are too large for a machine. Docker Compose starts such a project.

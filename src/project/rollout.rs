@@ -73,18 +73,23 @@ impl Rollout {
             };
             let list = services.list().await?;
             let mut sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
-            // The verdict of an earlier version counts only for a monitored release.
+            // An earlier version knows no minimum run time. Its verdict then counts only for a monitored release.
             if sent.as_ref().is_err_and(|error| error.message.contains("unknown field `minRunMs`")) {
                 apply.min_run_ms = None;
                 sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
             }
             if let Some((change, receipt)) = if_allowed(sent)? {
                 self.orphans.report(&list, reporter);
-                receipt.warnings.iter().for_each(|warning| reporter.warning(warning));
-                let longest = receipt.monitoring.and_then(|one| one.periods_ms.into_values().max());
-                let (project, monitor) = (loaded.project.name.clone(), longest.map(Duration::from_millis));
+                for warning in &receipt.warnings {
+                    reporter.warning(warning);
+                }
+                let longest =
+                    receipt.monitoring.and_then(|monitoring| monitoring.periods_ms.into_values().max());
+                let project = loaded.project.name.clone();
+                let monitor = longest.map(Duration::from_millis);
                 let release = AwaitedRelease { project, number: receipt.release, monitor };
-                let release = (monitor.is_some() || apply.min_run_ms.is_some()).then_some(release);
+                let verdict_counts = monitor.is_some() || apply.min_run_ms.is_some();
+                let release = if verdict_counts { Some(release) } else { None };
                 return Ok(Change { release, min_run: self.min_run, ..change });
             }
         }
@@ -116,6 +121,7 @@ impl Rollout {
         }
     }
 
+    /// The project and its client, if the apps can go as one release: all belong to it, and the cluster has the API for projects.
     async fn project_for(
         &self,
         services: &MarathonClient,
@@ -126,9 +132,13 @@ impl Rollout {
             return Ok(None);
         }
         let client = ProjectClient::new(services.target(), &loaded.project.name)?;
-        Ok(client.is_supported().await?.then_some((loaded, client)))
+        if !client.is_supported().await? {
+            return Ok(None);
+        }
+        Ok(Some((loaded, client)))
     }
 
+    /// The request for that release.
     async fn request(&self, loaded: &Loaded, client: &ProjectClient, apps: &[Workload]) -> Result<Apply> {
         let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
         let remote = Some(client.services().target().clone()).filter(super::cluster_search::is_remote);
@@ -149,6 +159,7 @@ pub(crate) async fn check_masters_know(
     apps: &[Workload],
     reporter: &dyn Reporter,
 ) -> Result<()> {
+    // Each label, the command version since which masters act on it, and its key in compose files.
     let mut used = vec![
         (replicas::TEMPLATES, RECORDS_COPIES, "x-mesita.templates"),
         (backup_policy::BACKUPS, RECORDS_COPIES, "x-mesita.backup"),
@@ -194,7 +205,8 @@ pub(crate) async fn replace_outdated(
     if of_v2.is_empty() {
         return Ok(());
     }
-    let (services, list) = (client.services(), client.services().list().await?);
+    let services = client.services();
+    let list = client.services().list().await?;
     let mut outdated = services.apps_with_rebuilt_images(&of_v2, &list).await?;
     outdated.extend(services.apps_with_changed_files(&of_v2, &list).await?);
     for service in &mut apply.services {

@@ -14,9 +14,10 @@ pub fn select(project: &mut Project, named: &[String], has_dependencies: bool) {
     if named.is_empty() {
         return;
     }
-    let kept = match has_dependencies {
-        true => needed_services(&project.services, named),
-        false => ReplicaSets::of_files(project).expand(named).into_iter().collect(),
+    let kept = if has_dependencies {
+        needed_services(&project.services, named)
+    } else {
+        ReplicaSets::of_files(project).expand(named).into_iter().collect()
     };
     keep_link_names(project);
     for (name, mut service) in std::mem::take(&mut project.services) {
@@ -40,14 +41,14 @@ fn keep_link_names(project: &mut Project) {
         let NetworkMode::Networks(networks) = &service.networking.mode else { continue };
         for link in &service.networking.links {
             names.extend(
-                networks.iter().map(|one| (link.service.clone(), one.name.clone(), link.alias.clone())),
+                networks.iter().map(|joined| (link.service.clone(), joined.name.clone(), link.alias.clone())),
             );
         }
     }
     for (service, network, alias) in names {
         let mode = project.services.get_mut(&service).map(|service| &mut service.networking.mode);
         if let Some(NetworkMode::Networks(networks)) = mode
-            && let Some(shared) = networks.iter_mut().find(|one| one.name == network)
+            && let Some(shared) = networks.iter_mut().find(|joined| joined.name == network)
         {
             shared.aliases.push(alias);
         }
@@ -103,7 +104,8 @@ mod tests {
     fn a_selection_has_its_dependencies_or_does_not_wait_for_them() {
         let whole =
             project("services: {db: {image: a}, web: {image: a, depends_on: [db]}, other: {image: a}}");
-        let (mut with, mut without) = (whole.clone(), whole);
+        let mut with = whole.clone();
+        let mut without = whole;
         select(&mut with, &["web".to_owned()], true);
         assert_eq!(Vec::from_iter(with.services.keys()), ["db", "web"]);
         select(&mut without, &["web".to_owned()], false);

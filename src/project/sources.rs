@@ -77,6 +77,7 @@ impl Sources {
     /// # Errors
     /// The same as those of [`Sources::read`].
     pub fn read_and_note(&self, read: &ReadFiles) -> Result<Definitions> {
+        // An argument such as `web` can be a service or a file. The compose files among the other arguments decide.
         let (words, paths): (Vec<&PathBuf>, Vec<&PathBuf>) =
             self.names.iter().partition(|name| name.to_str().is_some_and(is_service_name));
         let other_files = self.project.files.iter().chain(paths).filter(|path| !is_marathon(path));
@@ -98,7 +99,7 @@ impl Sources {
         let needs_project = !compose_files.is_empty() || !services.is_empty();
         let request = self.request(compose_files, services)?;
         let mut orphans = OrphanPolicy::default();
-        let compose = if needs_project || marathon.is_empty() && folder::has_compose_file(&request) {
+        let compose = if needs_project || (marathon.is_empty() && folder::has_compose_file(&request)) {
             let mut loaded = folder::load_from(&request, read)?;
             orphans = OrphanPolicy::new(&loaded.project, self.remove_orphans);
             select(&mut loaded.project, &request.services, true);
@@ -160,8 +161,13 @@ impl Definitions {
 
     /// The enabled services of a project that is read already.
     pub fn of_compose(loaded: Loaded, rebuild: bool) -> Self {
-        let (marathon, marathon_files, orphans) = (Vec::new(), Vec::new(), OrphanPolicy::default());
-        Self { marathon, compose: Some(loaded), rebuild, marathon_files, orphans }
+        Self {
+            marathon: Vec::new(),
+            compose: Some(loaded),
+            rebuild,
+            marathon_files: Vec::new(),
+            orphans: OrphanPolicy::default(),
+        }
     }
 
     /// Whether there is nothing to deploy.
@@ -199,7 +205,8 @@ impl Definitions {
 
     /// Whether the compose project defines volumes that belong to it, and that outlive `mesita down`.
     pub(crate) fn has_named_volumes(&self) -> bool {
-        self.compose_project().is_some_and(|project| project.volumes.values().any(|one| !one.is_external))
+        self.compose_project()
+            .is_some_and(|project| project.volumes.values().any(|volume| !volume.is_external))
     }
 
     /// Whether the definitions are a compose project.
@@ -265,7 +272,7 @@ impl Definitions {
     }
 
     /// Does the same as [`Definitions::into_apps`] for a cluster that runs already. If it consists of nodes, its masters
-    /// get the images and files of this one. `None` stands for a cluster that this command will start.
+    /// get the images and files of this machine. `None` stands for a cluster that this command will start.
     ///
     /// # Errors
     /// The same as those of [`Definitions::into_apps`], or the cluster does not take what the apps need.
@@ -289,13 +296,15 @@ impl Definitions {
             shipment::prepare_secrets(&mut loaded.project, archives, target).await?;
         }
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
-        let remote = Some(archives).filter(|_| cluster_search::is_remote(target));
+        let remote = if cluster_search::is_remote(target) { Some(archives) } else { None };
         let mut apps = Box::pin(self.apps(remote, reporter)).await?;
         let mut shipment = Shipment::new(archives, target, project.as_ref(), reporter).await?;
         for app in &mut apps {
             Box::pin(shipment.adapt(app)).await?;
         }
-        shipment.finish().iter().for_each(|warning| reporter.warning(warning));
+        for warning in &shipment.finish() {
+            reporter.warning(warning);
+        }
         Ok(apps)
     }
 
@@ -346,11 +355,10 @@ fn means_service(word: &Path, request: &Request) -> bool {
     if !word.exists() || word.is_dir() {
         return true;
     }
-    let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok();
-    let name = word.to_string_lossy();
-    match defined.map(|loaded| loaded.project) {
-        Some(project) => defines(&project, &name),
-        None => (!request.files.is_empty() || folder::has_compose_file(request)) && !has_definitions(word),
+    match folder::load(&Request { creates_no_containers: true, ..request.clone() }) {
+        Ok(loaded) => defines(&loaded.project, &word.to_string_lossy()),
+        // If the word counts as a service, the caller loads the project again and reports its mistakes.
+        Err(_) => (!request.files.is_empty() || folder::has_compose_file(request)) && !has_definitions(word),
     }
 }
 
@@ -381,10 +389,10 @@ fn is_marathon(path: &Path) -> bool {
     let Ok(text) = app_files::text_of(path) else { return is_json };
     let Ok(document) = read_document(path, &text) else { return is_json };
     let has = |key: &str| document.get(key).is_some();
-    document.is_array()
-        || !has("services")
-            && !has("include")
-            && (is_json || ["id", "apps", "pods", "groups"].into_iter().any(has))
+    if has("services") || has("include") {
+        return false;
+    }
+    document.is_array() || is_json || ["id", "apps", "pods", "groups"].into_iter().any(has)
 }
 
 /// The services of a compose project that a command starts.

@@ -49,10 +49,19 @@ pub struct Start<'a> {
 
 /// Where the definitions go.
 pub enum Destination {
-    /// To a cluster that runs. The file keeps the cluster of another `run` from ending.
+    /// To a cluster that runs. If another `mesita run` has started it, the lock on the file keeps it from ending.
     Running(Box<ProjectCluster>, Option<File>),
     /// To a cluster that the command starts while it has this lock.
     New(Option<ProjectLock>),
+}
+
+/// The clusters that a command can use besides a lasting one that runs its project already.
+#[derive(Clone, Copy)]
+pub(crate) struct EligibleClusters {
+    /// The temporary cluster that another `mesita run` has started for the project.
+    pub(crate) of_other_run: bool,
+    /// The node of this machine, if no cluster runs the project.
+    pub(crate) local_node: bool,
 }
 
 impl Start<'_> {
@@ -72,9 +81,8 @@ impl Start<'_> {
             return Ok(Destination::Running(Box::new(cluster), None));
         }
         let lock = ProjectLock::take(&project, self.timeout, reporter).await?;
-        let Some((cluster, stay)) =
-            find_cluster(&project, self.is_one_off, self.uses_node, options, reporter).await?
-        else {
+        let eligible = EligibleClusters { of_other_run: self.is_one_off, local_node: self.uses_node };
+        let Some((cluster, keep_alive)) = find_cluster(&project, eligible, options, reporter).await? else {
             Box::pin(leftovers::clean_up_before_start(&project, reporter)).await?;
             foreign_owner::check(self.definitions, Starter::New(self.data_dir)).await?;
             foreign_owner::announce_replacements(self.definitions, reporter).await?;
@@ -83,25 +91,27 @@ impl Start<'_> {
         };
         foreign_owner::check(self.definitions, Starter::Cluster(&cluster.target)).await?;
         foreign_owner::announce_replacements(self.definitions, reporter).await?;
-        Ok(Destination::Running(cluster, stay))
+        Ok(Destination::Running(cluster, keep_alive))
     }
 }
 
-/// The cluster that runs a project, and the file that keeps it from ending if it is that of a `run`. Only a command that
-/// `is_one_off` can use such a cluster. With `uses_node`, the node of this machine gets a project that no cluster runs.
+/// The cluster that runs a project, and the locked file that keeps it from ending if it is that of a `run`.
 ///
 /// # Errors
 /// It is unknown whether a node runs the project, the node cannot take it, or it runs in the cluster of a `run`.
-pub async fn find_cluster(
+pub(crate) async fn find_cluster(
     project: &Project,
-    is_one_off: bool,
-    uses_node: bool,
+    eligible: EligibleClusters,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
 ) -> Result<Option<(Box<ProjectCluster>, Option<File>)>> {
     let on_node = || {
-        let node = uses_node.then(LocalNode::find).flatten();
-        node.map(|node| Ok((Box::new(cluster_of(node, project, options)?), None))).transpose()
+        if eligible.local_node
+            && let Some(node) = LocalNode::find()
+        {
+            return Ok(Some((Box::new(cluster_of(node, project, options)?), None)));
+        }
+        Ok(None)
     };
     let mut attempts = 0;
     loop {
@@ -124,13 +134,15 @@ pub async fn find_cluster(
         let Some(temporary) = cluster.own.as_ref().filter(|own| own.is_temporary) else {
             return Ok(Some((cluster, None)));
         };
-        let (title, pid) = (project.title(), temporary.process.pid);
-        let stay = temporary.keep_running();
-        if stay.is_none() && temporary.has_ended(TEMPORARY_END_TIMEOUT).await {
+        let title = project.title();
+        let pid = temporary.process.pid;
+        let keep_alive = temporary.keep_running();
+        // Without the lock, that cluster is ending already. The next search no longer finds it.
+        if keep_alive.is_none() && temporary.has_ended(TEMPORARY_END_TIMEOUT).await {
             continue;
         }
-        if stay.is_some() && is_one_off {
-            return Ok(Some((cluster, stay)));
+        if keep_alive.is_some() && eligible.of_other_run {
+            return Ok(Some((cluster, keep_alive)));
         }
         let message =
             format!("{title} runs in the cluster of `mesita run` (process {pid}), which ends with its task");
@@ -175,12 +187,13 @@ pub async fn take_over(
 ) -> Result<()> {
     let project = &definitions.project()?;
     let Some(name) = &project.name else { return Ok(()) };
-    let (origin, address) = (cluster.origin(project), cluster.target.address());
-    let is_unknown =
-        options.addr.is_some() && target::running_at(&cluster.target).is_none_or(|one| !one.is_node);
-    if origin.as_ref().is_some_and(|origin| origin.folder == project.folder)
-        || is_unknown && cluster.own.is_none()
-    {
+    let origin = cluster.origin(project);
+    let address = cluster.target.address();
+    let has_same_folder = origin.as_ref().is_some_and(|origin| origin.folder == project.folder);
+    let is_local_node = target::running_at(&cluster.target).is_some_and(|running| running.is_node);
+    // Any other cluster at an address that the user names may get the project from many folders and machines.
+    let is_named_elsewhere = options.addr.is_some() && !is_local_node && cluster.own.is_none();
+    if has_same_folder || is_named_elsewhere {
         return Ok(());
     }
     if let Some(own) = &cluster.own {

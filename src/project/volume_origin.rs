@@ -22,11 +22,11 @@ use crate::local::project_state;
 /// # Errors
 /// The engine does not list its volumes.
 pub async fn in_other_folder(project: &Project) -> Result<Option<Project>> {
-    let recorded = place(project).and_then(|(directory, name)| fs::read(directory.join(name)).ok());
+    let recorded = record_location(project).and_then(|(directory, name)| fs::read(directory.join(name)).ok());
     let origin = recorded.and_then(|text| serde_json::from_slice::<Project>(&text).ok());
     let Some(origin) = origin.filter(|origin| project.is_copy_of(origin)) else { return Ok(None) };
     let volumes = volumes::unused_with_label(&format!("{PROJECT}={}", project.title())).await?;
-    Ok(Some(origin).filter(|_| !volumes.is_empty()))
+    Ok(if volumes.is_empty() { None } else { Some(origin) })
 }
 
 /// Warns if a project that does not run is about to start with the volumes of a second folder, and records its folder.
@@ -39,7 +39,8 @@ pub async fn take_over(definitions: &Definitions, reporter: &dyn Reporter) -> Re
     }
     let project = definitions.project()?;
     if let Some(origin) = in_other_folder(&project).await? {
-        let (title, from) = (project.title(), origin.folder.display());
+        let title = project.title();
+        let from = origin.folder.display();
         reporter.warning(&format!(
             "the volumes of {title} have the data of the project in {from}; `--project-name` starts a separate project"
         ));
@@ -50,10 +51,11 @@ pub async fn take_over(definitions: &Definitions, reporter: &dyn Reporter) -> Re
 
 /// Records that the volumes are used from the folder of the definitions now.
 pub fn record(definitions: &Definitions) {
-    let Some(project) = definitions.project().ok().filter(|_| definitions.has_named_volumes()) else {
+    if !definitions.has_named_volumes() {
         return;
-    };
-    let Some((directory, name)) = place(&project) else { return };
+    }
+    let Ok(project) = definitions.project() else { return };
+    let Some((directory, name)) = record_location(&project) else { return };
     let text = serde_json::to_vec(&project).map_err(io::Error::other);
     if let Err(error) = text.and_then(|text| write_private(&directory, &name, &text)) {
         tracing::debug!("the folder of the volumes is not recorded: {error}");
@@ -62,14 +64,14 @@ pub fn record(definitions: &Definitions) {
 
 /// Removes the record, after the volumes were removed.
 pub fn forget(project: &Project) {
-    if let Some((directory, name)) = place(project) {
+    if let Some((directory, name)) = record_location(project) {
         // Most projects have no record.
         let _ = fs::remove_file(directory.join(name));
     }
 }
 
 /// The directory and the name of the record.
-fn place(project: &Project) -> Option<(PathBuf, String)> {
+fn record_location(project: &Project) -> Option<(PathBuf, String)> {
     let own = project_state::own_directory(project).ok()?;
     Some((clusters::state_directory().ok()?.join("volumes"), format!("{}.json", own.file_name()?.to_str()?)))
 }

@@ -36,7 +36,7 @@ const TEMPORARY_LABEL: &str = "mesita/temporary";
 pub struct ProjectVolumes {
     /// The client of that cluster.
     pub services: MarathonClient,
-    /// Those to which the compose file gives no name.
+    /// The anonymous ones, to which the compose file gives no name.
     unnamed: BTreeSet<String>,
     /// The others, except for external ones.
     pub named: BTreeSet<String>,
@@ -48,7 +48,8 @@ impl ProjectVolumes {
     /// # Errors
     /// The cluster does not answer.
     pub async fn of(services: MarathonClient, list: &[Service], reporter: &dyn Reporter) -> Result<Self> {
-        let (mut unnamed, mut named) = (BTreeSet::new(), BTreeSet::new());
+        let mut unnamed = BTreeSet::new();
+        let mut named = BTreeSet::new();
         for service in list {
             // The service may have been removed meanwhile.
             let Some(definition) = if_found(services.definition(&service.id).await)? else { continue };
@@ -70,10 +71,13 @@ impl ProjectVolumes {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn contested(&self) -> Result<BTreeSet<String>> {
-        let is_rival = |copy: &KnownCopy| !copy.is_set_aside && copy.state.is_undecided();
+    pub async fn diverged(&self) -> Result<BTreeSet<String>> {
+        let may_have_diverged = |copy: &KnownCopy| !copy.is_set_aside && copy.state.is_undecided();
         let all = OperationClient::new(self.services.target())?.copies().await?.into_iter();
-        Ok(all.filter(|volume| volume.copies.iter().any(is_rival)).map(|volume| volume.name).collect())
+        Ok(all
+            .filter(|volume| volume.copies.iter().any(may_have_diverged))
+            .map(|volume| volume.name)
+            .collect())
     }
 
     /// Removes the volumes from their machines, so that new ones can be anywhere. Returns their names, and warns about
@@ -92,7 +96,7 @@ impl ProjectVolumes {
         // Marathon does not list volumes.
         let Some(listed) = if_found(listed)? else { return Ok(Vec::new()) };
         for ListedVolume { name, transfer, .. } in
-            listed.iter().filter(|one| unwanted.contains(one.name.as_str()))
+            listed.iter().filter(|volume| unwanted.contains(volume.name.as_str()))
         {
             if let Some(number) = transfer {
                 reporter.warning(&format!(
@@ -110,13 +114,16 @@ impl ProjectVolumes {
                 ));
                 continue;
             }
+            // The cluster forgets where the volume was.
             volumes::give_up(&self.services, name).await?;
             removed.push(name.to_owned());
         }
         self.remove_forgotten(&listed).await?;
         if listed.iter().any(|volume| volume.copies.as_ref().is_some_and(|copies| !copies.is_empty())) {
             let staying = operations.staying_copies(&removed).await?;
-            staying.iter().for_each(|warning| reporter.warning(warning));
+            for warning in &staying {
+                reporter.warning(warning);
+            }
         }
         Ok(removed)
     }
@@ -255,7 +262,8 @@ fn forgotten<'a>(
     unnamed: &'a BTreeSet<String>,
     agents: &'a [v1::AgentInfo],
 ) -> Vec<UnusedVolume<'a>> {
-    let known = BTreeSet::from_iter(listed.iter().map(|one| (one.name.as_str(), one.slave_id.as_str())));
+    let known =
+        BTreeSet::from_iter(listed.iter().map(|volume| (volume.name.as_str(), volume.slave_id.as_str())));
     let places = agents.iter().filter_map(|info| Some((info.hostname.as_str(), info.id.as_ref()?)));
     let places = places.flat_map(move |(host, id)| {
         let agent_id = id.value.as_str();
@@ -280,7 +288,8 @@ mod tests {
         };
         let listed =
             [serde_json::from_value(json!({ "name": "shop_db_1a", "slaveId": "S1" })).expect("valid")];
-        let (unnamed, agents) = (BTreeSet::from(["shop_db_1a".to_owned()]), [agent("S1"), agent("S2")]);
+        let unnamed = BTreeSet::from(["shop_db_1a".to_owned()]);
+        let agents = [agent("S1"), agent("S2")];
         let lost = UnusedVolume { name: "shop_db_1a", host: "host-S2", agent_id: "S2" };
         assert_eq!(forgotten(&listed, &unnamed, &agents), [lost]);
     }

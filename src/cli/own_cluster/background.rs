@@ -20,7 +20,7 @@ use mesita_node::Node;
 use mesita_node::settings::Settings;
 use mesita_project::containers::{ProjectContainers, adoption};
 use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::local::project_state::ProjectState;
+use mesita_project::local::project_state::{GeneratedFilesPolicy, ProjectState};
 
 use super::{ready, setup};
 use crate::interaction::signals::Interrupt;
@@ -70,7 +70,7 @@ pub(crate) async fn serve(
         let Some(_lock) = outcome? else { return Ok(Exit::Ok) };
         let state = ProjectState::of(project)?;
         if state.data_dir().canonicalize().ok() == data_dir {
-            state.remove(false)?;
+            state.remove(GeneratedFilesPolicy::Remove)?;
         }
         return Ok(Exit::Ok);
     };

@@ -24,12 +24,13 @@ pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec
         .collect();
     let mut warnings = Vec::new();
     for (key, volume) in
-        project.volumes.iter_mut().filter(|(key, one)| !one.is_external && mounted.contains(key))
+        project.volumes.iter_mut().filter(|(key, volume)| !volume.is_external && mounted.contains(key))
     {
-        let (client, name) = (engine.client().await?, &volume.name);
+        let client = engine.client().await?;
+        let name = &volume.name;
         let Some(existing) = ExistingVolume::find(client, name).await? else { continue };
         let wanted = VolumeSettings::new(volume.driver.clone(), volume.driver_options.clone());
-        let keeps = format!(
+        let warning_start = format!(
             "{}: volumes.{key}: the volume {name} exists already, and keeps its earlier",
             volume.position
         );
@@ -38,21 +39,23 @@ pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec
         );
         if existing.settings == wanted {
             if volume.labels.iter().any(|(label, value)| existing.labels.get(label) != Some(value)) {
-                warnings.push(format!("{keeps} labels; {remedy}"));
+                warnings.push(format!("{warning_start} labels; {remedy}"));
             }
             continue;
         }
         let differences = existing.settings.differences(&wanted);
         if !existing.can_be_replaced_by(&project.name) {
-            warnings.push(format!("{keeps} {differences}; {remedy}"));
+            warnings.push(format!("{warning_start} {differences}; {remedy}"));
         } else if is_in_use(client, name).await? {
             warnings.push(format!(
-                "{keeps} {differences} while a container uses it; the first start after `mesita down` applies the change"
+                "{warning_start} {differences} while a container uses it; the first start after `mesita down` applies the change"
             ));
         } else {
+            // The agent creates the volume again with the new settings.
             continue;
         }
-        (volume.driver, volume.driver_options) = (existing.settings.driver, existing.settings.options);
+        volume.driver = existing.settings.driver;
+        volume.driver_options = existing.settings.options;
     }
     Ok(warnings)
 }

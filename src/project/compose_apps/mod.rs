@@ -2,6 +2,7 @@
 //! files that its containers mount.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 
 use mesita_api::docker::OtherContainer;
 use mesita_api::marathon::App;
@@ -37,12 +38,40 @@ pub async fn apps(
     for warning in summaries(loaded.warnings.iter().chain(&early.warnings)) {
         reporter.warning(&warning);
     }
+    let mut images = Box::pin(prepare_images(&compose, rebuild, remote, reporter)).await?;
+    images.extend(images_of_volume_owners(&compose).await);
+    let engine = Engine::default();
+    // The volumes and networks of this machine say nothing about those of others.
+    let kept = match remote {
+        Some(_) => Vec::new(),
+        None => kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::of)?,
+    };
+    let mut mapped = apps::apps(&compose, &images, &options).map_err(|found| folder::problems(&found))?;
+    let late = summaries(mapped.warnings.iter().filter(|warning| !early.warnings.contains(warning)));
+    for warning in late.iter().chain(&kept) {
+        reporter.warning(warning);
+    }
+    if remote.is_some() {
+        mapped.requirements.retain(|required| matches!(required.thing, RequiredThing::HostPath(_)));
+    }
+    check_requirements(&engine, &mapped.requirements).await?;
+    Box::pin(mounted_files::write(&engine, &compose, &options, &mut mapped)).await?;
+    Ok(mapped.apps)
+}
+
+/// Builds and pulls the images that a `remote` cluster does not describe, and shows the progress. Returns all, by service.
+async fn prepare_images(
+    compose: &Project,
+    rebuild: bool,
+    remote: Option<&ClusterArchives>,
+    reporter: &dyn Reporter,
+) -> Result<BTreeMap<String, ImageFacts>> {
     let display = reporter.progress();
     // Elsewhere, the output of the build is still visible above the error.
     let repeats_output = reporter.is_for_programs() || display.replaces_texts();
-    let display = std::sync::Mutex::new(display);
+    let display = Mutex::new(display);
     let show = |event: ImageEvent| {
-        let mut display = display.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut display = display.lock().unwrap_or_else(PoisonError::into_inner);
         if let ImageEvent::Warning { text } = &event {
             reporter.warning(text);
         } else if let Some((name, text)) = progress(event) {
@@ -51,7 +80,7 @@ pub async fn apps(
     };
     let preparing = async {
         let mut images = match remote {
-            Some(cluster) => Box::pin(described_by_cluster(cluster, &compose, true, &show)).await?,
+            Some(cluster) => Box::pin(described_by_cluster(cluster, compose, true, &show)).await?,
             None => BTreeMap::new(),
         };
         let mut services = compose.services.clone();
@@ -66,25 +95,11 @@ pub async fn apps(
         Ok::<_, ClientError>(images)
     };
     let prepared = Box::pin(preparing).await;
-    display.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).finish();
-    let mut images = prepared?;
-    images.extend(images_of_volume_owners(&compose).await);
-    let engine = Engine::default();
-    // The volumes and networks of this machine say nothing about those of others.
-    let kept = match remote {
-        Some(_) => Vec::new(),
-        None => kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::of)?,
-    };
-    let mut mapped = apps::apps(&compose, &images, &options).map_err(|found| folder::problems(&found))?;
-    let late = summaries(mapped.warnings.iter().filter(|warning| !early.warnings.contains(warning)));
-    late.iter().chain(&kept).for_each(|warning| reporter.warning(warning));
-    mapped.requirements.retain(|one| remote.is_none() || matches!(one.thing, RequiredThing::HostPath(_)));
-    check_requirements(&engine, &mapped.requirements).await?;
-    Box::pin(mounted_files::write(&engine, &compose, &options, &mut mapped)).await?;
-    Ok(mapped.apps)
+    display.into_inner().unwrap_or_else(PoisonError::into_inner).finish();
+    prepared
 }
 
-/// What the images say of the services that are left alone, but whose volumes others mount (`volumes_from`).
+/// What the images say of the services that the command has not selected, but whose volumes others mount (`volumes_from`).
 pub(super) async fn images_of_volume_owners(project: &Project) -> BTreeMap<String, ImageFacts> {
     let sources = project.services.values().flat_map(|service| &service.volumes_from);
     let owners = sources.filter_map(|from| match &from.source {

@@ -2,7 +2,7 @@
 //!
 //! `write` writes those that are not files of the user, and copies a file that the user of its service could not
 //! read. `generated_files` removes them. It also records a digest of each content and the time of its last change. Each app
-//! gets the latest of its times as a label, by which `services::changed_inputs` finds the instances to replace.
+//! gets the latest of its times as a label, by which a deployment finds the instances that started with older content.
 
 use std::fs::{Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
@@ -20,7 +20,7 @@ use mesita_compose::apps::{FileToWrite, Mapped, Options, app_id, image_name};
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::Service;
 use mesita_docker::engine::owners::{Owner, find_user, is_root, upload};
-use mesita_docker::engine::{Engine, explain};
+use mesita_docker::engine::{Engine, EngineError};
 use mesita_os::files::{private_directory, remove, write_private};
 use mesita_os::users;
 use ring::digest::{SHA256, digest};
@@ -35,6 +35,16 @@ const COPIES: &str = "copies";
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Where the container through which the engine writes a file mounts the folder of that file.
 const SCRATCH_PATH: &str = "/mesita-files";
+
+/// Why a file cannot be prepared for a service.
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error(transparent)]
+    Disk(#[from] io::Error),
+    /// The engine looks up users, and writes the files that another user must own.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
 
 /// A secret or config of a service.
 struct MountedFile<'a> {
@@ -70,7 +80,7 @@ pub(super) async fn write(
             let path = PathBuf::from(&*mounted.host_path);
             let generated = mapped.files.iter().find(|file| file.path == path);
             let Some(version) = Version::of(state, &path, generated) else { continue };
-            let failed = |problem: String| {
+            let failed = |problem: WriteError| {
                 ClientError::new(format!("{name} cannot get {}: {problem}", path.display()))
             };
             if let Some(file) = generated {
@@ -86,10 +96,12 @@ pub(super) async fn write(
                     *mounted.host_path = copy.to_string_lossy().into_owned();
                 }
             }
-            version.record(state, &path).map_err(|error| failed(error.to_string()))?;
+            version.record(state, &path).map_err(|error| failed(error.into()))?;
             changed_at = changed_at.max(Some(version.since));
         }
-        app.labels.extend(changed_at.map(|time| (FILES_CHANGED_AT.to_owned(), time.rfc3339_millis())));
+        if let Some(time) = changed_at {
+            app.labels.insert(FILES_CHANGED_AT.to_owned(), time.rfc3339_millis());
+        }
     }
     Ok(())
 }
@@ -108,7 +120,9 @@ pub fn preview(project: &Project, options: &Options, mapped: &mut Mapped) {
                 *mounted.host_path = copy.to_string_lossy().into_owned();
             }
         }
-        app.labels.extend(changed_at.map(|time| (FILES_CHANGED_AT.to_owned(), time.rfc3339_millis())));
+        if let Some(time) = changed_at {
+            app.labels.insert(FILES_CHANGED_AT.to_owned(), time.rfc3339_millis());
+        }
     }
 }
 
@@ -127,8 +141,10 @@ fn files_of<'a>(service: &Service, app: &'a mut App) -> Vec<MountedFile<'a>> {
     let files = volumes.filter_map(|volume| {
         let is_secret = service.secrets.iter().any(|mount| mount.target == volume.container_path);
         let is_config = service.configs.iter().any(|mount| mount.target == volume.container_path);
-        let host_path = volume.host_path.as_mut().filter(|_| is_secret || is_config)?;
-        Some(MountedFile { host_path, is_secret })
+        if !is_secret && !is_config {
+            return None;
+        }
+        Some(MountedFile { host_path: volume.host_path.as_mut()?, is_secret })
     });
     files.collect()
 }
@@ -143,9 +159,12 @@ pub(super) fn sha256(bytes: &[u8]) -> String {
     mesita_base::text::hex(digest(&SHA256, bytes).as_ref())
 }
 
-/// The content of a small file. `None` if this user may not read it.
+/// The content of a small file. `None` if it is large, or if this user may not read it. The engine can still mount it.
 fn content_of(path: &Path, metadata: &Metadata) -> Option<Vec<u8>> {
-    (metadata.len() <= MAX_FILE_BYTES).then(|| fs::read(path).ok())?
+    if metadata.len() > MAX_FILE_BYTES {
+        return None;
+    }
+    fs::read(path).ok()
 }
 
 /// The present content of a mounted file.
@@ -164,6 +183,7 @@ impl Version {
         let time = |seconds: i64, nanos: i64| {
             Timestamp::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos)).min(now)
         };
+        // A generated file may not exist yet. `check_requirements` reports a missing file of the user.
         let metadata = fs::metadata(path).ok();
         // Without a record, the file system has the best guess of when the content changed.
         let (digest, guess) = match generated {
@@ -176,14 +196,12 @@ impl Version {
             }
             None => {
                 let found = metadata.filter(Metadata::is_file)?;
-                let stamp =
-                    || format!("{} {} {}", found.len(), found.ctime(), found.ctime_nsec()).into_bytes();
-                (
-                    sha256(&content_of(path, &found).unwrap_or_else(stamp)),
-                    time(found.ctime(), found.ctime_nsec()),
-                )
+                let size_and_time = format!("{} {} {}", found.len(), found.ctime(), found.ctime_nsec());
+                let content = content_of(path, &found).unwrap_or_else(|| size_and_time.into_bytes());
+                (sha256(&content), time(found.ctime(), found.ctime_nsec()))
             }
         };
+        // The record is `DIGEST NANOSECONDS`. If it is missing or damaged, the guess counts, and `record` writes it again.
         let record = fs::read_to_string(state.join(RECORDS).join(record_name(path))).unwrap_or_default();
         let record = record.split_once(' ').and_then(|(digest, since)| Some((digest, since.parse().ok()?)));
         Some(match record {
@@ -233,15 +251,19 @@ impl FileWriter<'_> {
         content: &[u8],
         access: Access,
         is_recorded: bool,
-    ) -> Result<(), String> {
-        let text = |error: io::Error| error.to_string();
+    ) -> Result<(), WriteError> {
         let folder = path.parent().unwrap_or(self.state);
-        private_directory(self.state).and_then(|()| fs::create_dir_all(folder)).map_err(text)?;
+        private_directory(self.state)?;
+        fs::create_dir_all(folder)?;
         let own = users::own();
-        let is_current =
-            fs::read(path).map_or_else(|_| is_recorded && path.is_file(), |found| found == content);
-        if own.uid == 0 || access.uid.is_none() && access.gid.is_none() {
-            return write_in_place(path, Some(content).filter(|_| !is_current), access).map_err(text);
+        let is_current = match fs::read(path) {
+            Ok(found) => found == content,
+            Err(_) => is_recorded && path.is_file(),
+        };
+        let needs_other_owner = access.uid.is_some() || access.gid.is_some();
+        if own.uid == 0 || !needs_other_owner {
+            let new_content = if is_current { None } else { Some(content) };
+            return Ok(write_in_place(path, new_content, access)?);
         }
         if is_current && is_recorded {
             return Ok(());
@@ -251,33 +273,41 @@ impl FileWriter<'_> {
         let mut header = owner.header(tar::EntryType::Regular, access.mode);
         header.set_mtime(u64::try_from(SystemClock::new().now().wall.nanos() / 1_000_000_000).unwrap_or(0));
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let (client, container) = (self.engine.client().await?, self.create_container(Some(folder)).await?);
+        let client = self.engine.client().await?;
+        let container = self.create_container(Some(folder)).await?;
         let uploaded = upload(client, &container, SCRATCH_PATH, (&name, header), content).await;
-        uploaded.map_err(String::from).and(self.remove_container(&container).await)
+        let removed = self.remove_container(&container).await;
+        Ok(uploaded.and(removed)?)
     }
 
     /// Copies a secret for the user of a service, with the same permissions, if that user cannot read the original.
     /// Returns whether the service needs the copy.
-    async fn copy_if_unreadable(&self, service: &Service, path: &Path, copy: &Path) -> Result<bool, String> {
-        let found = fs::metadata(path).map_err(|error| error.to_string())?;
+    async fn copy_if_unreadable(
+        &self,
+        service: &Service,
+        path: &Path,
+        copy: &Path,
+    ) -> Result<bool, WriteError> {
+        let found = fs::metadata(path)?;
         let (Some(user), Some(content)) =
             (self.excluded_user(service, &found).await?, content_of(path, &found))
         else {
-            return remove(copy).map(|()| false).map_err(|error| error.to_string());
+            remove(copy)?;
+            return Ok(false);
         };
         let access = Access { uid: Some(user.uid), gid: Some(user.gid), mode: found.mode() & 0o777 | 0o400 };
         // The record of the copy also covers its owner, which changes with the user of the service.
-        let stamp = format!("{} {user:?} {}", sha256(&content), access.mode);
+        let fingerprint = format!("{} {user:?} {}", sha256(&content), access.mode);
         let records = self.state.join(RECORDS);
         let is_recorded =
-            fs::read_to_string(records.join(record_name(copy))).is_ok_and(|record| record == stamp);
+            fs::read_to_string(records.join(record_name(copy))).is_ok_and(|record| record == fingerprint);
         self.write(copy, &content, access, is_recorded).await?;
-        write_private(&records, &record_name(copy), stamp.as_bytes()).map_err(|error| error.to_string())?;
+        write_private(&records, &record_name(copy), fingerprint.as_bytes())?;
         Ok(true)
     }
 
     /// The user of a service, if the permissions of a file keep that user out.
-    async fn excluded_user(&self, service: &Service, file: &Metadata) -> Result<Option<Owner>, String> {
+    async fn excluded_user(&self, service: &Service, file: &Metadata) -> Result<Option<Owner>, WriteError> {
         if file.mode() & 0o004 != 0 {
             return Ok(None);
         }
@@ -290,12 +320,12 @@ impl FileWriter<'_> {
         self.remove_container(&container).await?;
         let user = user?;
         let may_read =
-            user.uid == 0 || user.uid == file.uid() || user.gid == file.gid() && file.mode() & 0o040 != 0;
-        Ok(Some(user).filter(|_| !may_read))
+            user.uid == 0 || user.uid == file.uid() || (user.gid == file.gid() && file.mode() & 0o040 != 0);
+        Ok(if may_read { None } else { Some(user) })
     }
 
     /// Creates a container of the image that never starts, with `folder` at [`SCRATCH_PATH`]. Returns its ID.
-    async fn create_container(&self, folder: Option<&Path>) -> Result<String, String> {
+    async fn create_container(&self, folder: Option<&Path>) -> Result<String, EngineError> {
         let mount = folder.map(|folder| Mount {
             typ: Some(MountType::BIND),
             source: Some(folder.to_string_lossy().into_owned()),
@@ -314,12 +344,13 @@ impl FileWriter<'_> {
             ..ContainerCreateBody::default()
         };
         let created = self.engine.client().await?.create_container(None, body).await;
-        created.map(|created| created.id).map_err(|error| explain(&error))
+        Ok(created?.id)
     }
 
-    async fn remove_container(&self, id: &str) -> Result<(), String> {
+    async fn remove_container(&self, id: &str) -> Result<(), EngineError> {
         let options = RemoveContainerOptionsBuilder::new().v(true).build();
-        self.engine.client().await?.remove_container(id, Some(options)).await.map_err(|error| explain(&error))
+        self.engine.client().await?.remove_container(id, Some(options)).await?;
+        Ok(())
     }
 }
 

@@ -33,7 +33,9 @@ pub async fn adopt_started(client: &ProjectClient, project: &str) -> Infallible 
     let mut reported = None;
     loop {
         let failure = Box::pin(follow_starts(client, project)).await.err();
-        if let Some(error) = failure.as_ref().filter(|_| failure != reported) {
+        if failure != reported
+            && let Some(error) = &failure
+        {
             tracing::warn!("containers that other tools start are not adopted: {error}");
         }
         reported = failure;
@@ -51,13 +53,17 @@ async fn follow_starts(client: &ProjectClient, project: &str) -> Result<()> {
     let options = EventsOptions { filters: Some(filters), ..EventsOptions::default() };
     let mut starts = Box::pin(engine.client.events(Some(options)));
     // Each run of a container gets one request, also if its service then has to wait.
-    let (mut requested, mut busy_until) = (BTreeSet::new(), Instant::now() + BUSY_PERIOD);
+    let mut requested = BTreeSet::new();
+    let mut busy_until = Instant::now() + BUSY_PERIOD;
     loop {
         tokio::select! {
             () = sleep(if Instant::now() < busy_until { CHECK_INTERVAL } else { IDLE_INTERVAL }) => {}
             event = starts.next() => {
+                // The engine has gone away. `adopt_started` connects again.
                 let Some(Ok(event)) = event else { return Ok(()) };
-                requested.remove(&event.actor.and_then(|actor| actor.id).unwrap_or_default());
+                if let Some(id) = event.actor.and_then(|actor| actor.id) {
+                    requested.remove(&id);
+                }
                 busy_until = Instant::now() + BUSY_PERIOD;
             }
         }
@@ -65,6 +71,8 @@ async fn follow_starts(client: &ProjectClient, project: &str) -> Result<()> {
     }
 }
 
+/// Asks the cluster to start the services whose containers run without a task. `requested` has the ids of those that it was
+/// asked for already.
 async fn adopt(
     client: &ProjectClient,
     engine: &ProjectContainers,
@@ -85,6 +93,7 @@ async fn adopt(
     client.change(&ProjectChange::Start(selection)).await.map(drop)
 }
 
+/// Whether the cluster has a service as stopped, or a task as ended.
 fn has_down_service(status: &ProjectStatus) -> bool {
     let mut services = status.services.values();
     services.any(|service| service.is_stopped || service.tasks.iter().any(|task| task.exit_code.is_some()))
@@ -92,11 +101,14 @@ fn has_down_service(status: &ProjectStatus) -> bool {
 
 /// Whether a container runs although the cluster has it as stopped or ended, and no release is changing that.
 fn lacks_task(status: &ProjectStatus, container: &ServiceContainer) -> bool {
-    let is_meant = container.is_running() && container.is_managed && !container.is_one_off;
-    let Some(service) = status.services.get(&container.service).filter(|_| is_meant) else { return false };
+    if !container.is_running() || !container.is_managed || container.is_one_off {
+        return false;
+    }
+    let Some(service) = status.services.get(&container.service) else { return false };
     let mut open = status.releases.iter().filter(|release| release.verdict.is_none());
     let is_changing = open.any(|release| {
-        release.operation == "stop" || service.is_stopped && release.changes.contains_key(&container.service)
+        release.operation == "stop"
+            || (service.is_stopped && release.changes.contains_key(&container.service))
     });
     let mut own =
         service.tasks.iter().filter(|task| task.container.as_ref() == Some(&container.name)).peekable();
@@ -113,13 +125,15 @@ fn lacks_task(status: &ProjectStatus, container: &ServiceContainer) -> bool {
 /// with what the cluster knows.
 pub async fn catch_up(client: &ProjectClient, project: &str) {
     let is_behind = async || {
-        let status = client.status().await?.unwrap_or_default();
+        let Some(status) = client.status().await? else { return Ok(false) };
         let tasks = status.services.values().flat_map(|service| &service.tasks);
         let live = tasks.filter(|task| task.exit_code.is_none()).filter_map(|task| task.container.as_ref());
         let mut live: BTreeSet<&String> = live.collect();
         if !live.is_empty() {
             let containers = ProjectContainers::connect(project).await?.list().await?;
-            live.retain(|name| !containers.iter().any(|one| one.name == **name && one.is_running()));
+            live.retain(|name| {
+                !containers.iter().any(|container| container.name == **name && container.is_running())
+            });
         }
         Ok::<bool, ClientError>(!live.is_empty())
     };

@@ -31,7 +31,10 @@ pub async fn will_run_again(
         if containers.state_of(container).await?.is_some_and(|state| state.running == Some(true)) {
             return Ok(true);
         }
-        let Some(cluster) = cluster.filter(|_| container.is_managed) else { break };
+        if !container.is_managed {
+            break;
+        }
+        let Some(cluster) = cluster else { break };
         // A cluster that has ended, or has removed the project, starts nothing.
         let Ok(Some(status)) = cluster.status().await else { break };
         if let Some(answer) = starts_again(&status, &container.service, &container.name) {
@@ -42,17 +45,20 @@ pub async fn will_run_again(
     Ok(false)
 }
 
-/// `None` if the cluster has not heard of the exit yet.
+/// Whether the cluster will start a container again after its exit. `None` if the cluster has not heard of the exit yet.
 fn starts_again(status: &ProjectStatus, service: &str, container: &str) -> Option<bool> {
     let Some(service) = status.services.get(service) else { return Some(false) };
     if status.releases.last().is_some_and(|last| last.verdict.is_none() && last.operation == "restart") {
         return Some(true);
     }
+    if service.is_stopped {
+        return Some(false);
+    }
     match service.tasks.iter().find(|task| task.container.as_deref() == Some(container)) {
-        _ if service.is_stopped => Some(false),
         // The task that has exited, if the cluster has not even heard of its start, or else its successor.
         Some(task) if ["TASK_STAGING", "TASK_STARTING"].contains(&task.state.as_str()) => None,
         Some(task) if task.state == "TASK_RUNNING" && !service.will_start => None,
+        // `will_start` may be about another container of the service.
         Some(task) if task.state == "TASK_RUNNING" && service.scale > 1 => None,
         _ => Some(service.will_start),
     }
@@ -92,7 +98,8 @@ mod tests {
     use super::*;
 
     fn status(state: &str, will_start: bool) -> ProjectStatus {
-        let (container, host) = (Some("shop-web-1".to_owned()), "two".to_owned());
+        let container = Some("shop-web-1".to_owned());
+        let host = "two".to_owned();
         let task = TaskStatus { container, host, state: state.to_owned(), ..TaskStatus::default() };
         let web = ServiceStatus { will_start, scale: 1, tasks: vec![task], ..ServiceStatus::default() };
         ProjectStatus { services: [("web".to_owned(), web)].into(), ..ProjectStatus::default() }

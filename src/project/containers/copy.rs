@@ -43,10 +43,11 @@ pub async fn copy_out<Written: Future<Output = Result<()>>>(
 ) -> Result<()> {
     // The root has no name.
     let source = if source.trim_end_matches('/').is_empty() { "/." } else { source };
-    let mut found = (source.to_owned(), task.file_kind(source).await.map_err(ClientError::of)?);
-    if follow_link {
-        found = follow(task, source).await?;
-    }
+    let found = if follow_link {
+        follow(task, source).await?
+    } else {
+        (source.to_owned(), task.file_kind(source).await.map_err(ClientError::of)?)
+    };
     let (path, Some(kind)) = found else {
         return Err(ClientError::not_found(format!("the instance has no file {source}")));
     };
@@ -147,7 +148,10 @@ async fn follow(task: &dyn RunningTask, path: &str) -> Result<(String, Option<Fi
 pub fn read_archive(input: impl AsyncRead + Unpin + Send + 'static, chunk_bytes: usize) -> Archive {
     let chunks = stream::try_unfold(input, move |mut input| async move {
         let mut chunk = Vec::with_capacity(chunk_bytes);
-        Ok((input.read_buf(&mut chunk).await? > 0).then(|| (Bytes::from(chunk), input)))
+        if input.read_buf(&mut chunk).await? == 0 {
+            return Ok(None);
+        }
+        Ok(Some((Bytes::from(chunk), input)))
     });
     chunks.boxed()
 }

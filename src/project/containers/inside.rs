@@ -38,11 +38,13 @@ pub struct Commit {
 /// The containers of a choice among those from [`ProjectContainers::list`], the best one first. One-off containers have no
 /// number, and come last.
 pub fn chosen(mut listed: Vec<ServiceContainer>, choice: &ContainerChoice) -> Vec<ServiceContainer> {
-    let place = |one: &ServiceContainer| choice.services.iter().position(|name| *name == one.service);
-    listed.retain(|one| {
-        place(one).is_some() && choice.number.is_none_or(|number| !one.is_one_off && one.number == number)
+    let place =
+        |container: &ServiceContainer| choice.services.iter().position(|name| *name == container.service);
+    listed.retain(|container| {
+        place(container).is_some()
+            && choice.number.is_none_or(|number| !container.is_one_off && container.number == number)
     });
-    listed.sort_by_key(|one| (one.is_one_off, place(one)));
+    listed.sort_by_key(|container| (container.is_one_off, place(container)));
     listed
 }
 
@@ -65,11 +67,11 @@ pub fn choose(
 
 /// The service of each of these containers, without those of one-off tasks.
 pub fn service_names(listed: &[ServiceContainer]) -> impl Iterator<Item = &str> {
-    listed.iter().filter(|one| !one.is_one_off).map(|one| one.service.as_str())
+    listed.iter().filter(|container| !container.is_one_off).map(|container| container.service.as_str())
 }
 
 impl ProjectContainers {
-    /// The way to the processes and files of a container, by its id.
+    /// A handle for the processes and files of a container, by its id.
     pub fn enter(&self, id: &str) -> TaskContainer {
         TaskContainer::with_id(self.client.clone(), id)
     }
@@ -94,7 +96,8 @@ impl ProjectContainers {
     pub async fn kill_all(&self, is_chosen: impl Fn(&ServiceContainer) -> bool) -> Result<()> {
         let mut containers = self.list().await?;
         containers.retain(|container| container.is_running() && is_chosen(container));
-        let kills = containers.iter().map(|one| self.change(&one.id, ContainerChange::Signal("KILL")));
+        let kills =
+            containers.iter().map(|container| self.change(&container.id, ContainerChange::Signal("KILL")));
         try_join_all(kills).await.map(drop)
     }
 
@@ -118,11 +121,13 @@ impl ProjectContainers {
         let state = match self.client.read_container(id).await {
             Ok(found) if found.restart_count > Some(0) => found.state.unwrap_or_default(),
             Err(error) if !is_absent(&error) => return Err(engine_error(error)),
+            // The engine has never restarted it, or has removed it at its exit.
             _ => return Ok(Some(0)),
         };
         if state.running != Some(true) || state.restarting == Some(true) {
             return Ok(state.exit_code);
         }
+        // The container runs again, so only the last `die` event before this start has the code.
         let Some(started) = state.started_at.and_then(|text| Timestamp::parse_rfc3339(&text).ok()) else {
             return Ok(None);
         };
@@ -157,7 +162,7 @@ impl ProjectContainers {
             comment: commit.message,
             author: commit.author,
             pause: commit.pauses,
-            changes: (!commit.changes.is_empty()).then(|| commit.changes.join("\n")),
+            changes: if commit.changes.is_empty() { None } else { Some(commit.changes.join("\n")) },
         };
         let client = self.client.clone().with_timeout(SNAPSHOT_TIMEOUT);
         let created = client.commit_container(options, ContainerConfig::default()).await;

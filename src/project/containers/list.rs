@@ -38,16 +38,21 @@ pub struct ServiceContainer {
 }
 
 impl ServiceContainer {
-    /// `None` for a container that has only inherited labels from its image, or that only holds a name.
+    /// `None` for a container that has only inherited labels from its image, or that an agent has created only as a lock on a name.
     pub(super) fn read(summary: ContainerSummary) -> Option<Self> {
         let labels = summary.labels.as_ref().filter(|labels| !labels.contains_key(labels::CLAIM))?;
-        let of_compose =
-            || labels.get(compose_labels::CONFIG_HASH).and_then(|_| labels.get(compose_labels::SERVICE));
+        // Images that Compose has built have the label of their service, too, but no hash.
+        let is_of_compose = labels.contains_key(compose_labels::CONFIG_HASH);
+        let service = match labels.get(labels::SERVICE) {
+            Some(service) => service,
+            None if is_of_compose => labels.get(compose_labels::SERVICE)?,
+            None => return None,
+        };
         let mut names = summary.names.iter().flatten().map(|name| name.trim_start_matches('/'));
         Some(Self {
             id: summary.id.clone()?,
             name: names.find(|name| !name.contains('/'))?.to_owned(),
-            service: labels.get(labels::SERVICE).or_else(of_compose)?.clone(),
+            service: service.clone(),
             number: labels
                 .get(compose_labels::CONTAINER_NUMBER)
                 .and_then(|text| text.parse().ok())
@@ -83,7 +88,10 @@ impl ServiceContainer {
 
     /// The data directory of the node that has created it.
     pub fn data_dir(&self) -> Option<&std::path::Path> {
-        self.label(labels::OWNER).filter(|_| self.is_managed).map(std::path::Path::new)
+        if !self.is_managed {
+            return None;
+        }
+        self.label(labels::OWNER).map(std::path::Path::new)
     }
 
     /// The value of one of its labels.
@@ -92,7 +100,7 @@ impl ServiceContainer {
     }
 }
 
-/// The way to the containers of a project.
+/// A client of the Docker engine for the containers of one project.
 #[derive(Clone, Debug)]
 pub struct ProjectContainers {
     /// The engine.
@@ -123,7 +131,9 @@ impl ProjectContainers {
         let mut found: Vec<ServiceContainer> =
             listed.into_iter().filter_map(ServiceContainer::read).collect();
         found.retain(|container| container.label(labels::PROJECT).is_none_or(|own| own == self.project));
-        found.sort_by_cached_key(|one| (one.service.clone(), one.is_one_off, one.number, one.name.clone()));
+        found.sort_by_cached_key(|container| {
+            (container.service.clone(), container.is_one_off, container.number, container.name.clone())
+        });
         found.dedup_by(|one, other| one.id == other.id);
         Ok(found)
     }
@@ -135,11 +145,14 @@ impl ProjectContainers {
     pub async fn unlabeled_warning(&self) -> Result<Option<&'static str>> {
         let running = self.client.read_containers(None).await.map_err(engine_error)?;
         let group = app_id(&self.project, "");
-        let has_any = running.iter().filter_map(|one| one.labels.as_ref()).any(|own| {
+        let has_any = running.iter().filter_map(|container| container.labels.as_ref()).any(|own| {
             let is_in_group = own.get(labels::TASK).is_some_and(|task| service_of(task).starts_with(&group));
             is_in_group && !own.contains_key(labels::PROJECT)
         });
-        Ok(has_any.then_some(
+        if !has_any {
+            return Ok(None);
+        }
+        Ok(Some(
             "an earlier version started the containers of this project without Compose's labels; use `mesita ps`, `mesita logs` and `mesita exec`",
         ))
     }

@@ -66,7 +66,7 @@ pub enum Activity {
 }
 
 /// Passes on what containers do, or the error that ends the reading.
-pub(super) type Outlet = mpsc::Sender<Result<(ServiceContainer, Activity)>>;
+pub(super) type ActivitySender = mpsc::Sender<Result<(ServiceContainer, Activity)>>;
 
 /// The position in stdout or in stderr. Times grow within one stream, but not from one stream to the other.
 #[derive(Debug, Default)]
@@ -110,7 +110,8 @@ impl Position {
         }
         if self.time != Some(time) {
             self.split(b"", true, is_error, lines);
-            (self.time, self.count) = (Some(time), 0);
+            self.time = Some(time);
+            self.count = 0;
         }
         self.count += 1;
         self.split(bytes, bytes.len() < PIECE_BYTES, is_error, lines);
@@ -122,7 +123,7 @@ impl Position {
 pub(super) struct LogReader {
     client: Docker,
     pub(super) container: ServiceContainer,
-    outlet: Outlet,
+    sender: ActivitySender,
     /// The positions in stdout and stderr.
     positions: [Position; 2],
     /// False once the engine has said that it cannot read the log.
@@ -130,14 +131,14 @@ pub(super) struct LogReader {
 }
 
 impl LogReader {
-    pub(super) fn new(client: Docker, container: ServiceContainer, outlet: Outlet) -> Self {
-        Self { client, container, outlet, positions: Default::default(), has_log: true }
+    pub(super) fn new(client: Docker, container: ServiceContainer, sender: ActivitySender) -> Self {
+        Self { client, container, sender, positions: Default::default(), has_log: true }
     }
 
     /// Passes on an activity of the container.
     pub(super) async fn report(&self, activity: Activity) {
         // Without a receiver, the command is ending.
-        let _ = self.outlet.send(Ok((self.container.clone(), activity))).await;
+        let _ = self.sender.send(Ok((self.container.clone(), activity))).await;
     }
 
     /// Passes on the lines in a range that no earlier reading has passed on. With `follow`, the reading lasts until the
@@ -158,7 +159,9 @@ impl LogReader {
             timestamps: true,
             tail: range.tail.map_or_else(|| "all".to_owned(), |count| count.to_string()),
         };
-        self.positions.iter_mut().for_each(|position| position.to_skip = Some(position.count));
+        for position in &mut self.positions {
+            position.to_skip = Some(position.count);
+        }
         let entries = self.client.logs(&self.container.id, Some(options)).boxed();
         let result = self.copy(entries, Some(range)).await;
         self.conclude(result).await;
@@ -185,7 +188,7 @@ impl LogReader {
         }
     }
 
-    /// `range` is `None` for entries without times.
+    /// Passes on the entries in batches of lines. `range` is `None` for entries without times.
     async fn copy(
         &mut self,
         entries: BoxStream<'_, Result<LogOutput, Error>>,
@@ -194,7 +197,7 @@ impl LogReader {
         let mut batches = pin!(tokio_stream::StreamExt::chunks_timeout(entries, BATCH_ENTRIES, BATCH_TIME));
         while let Some(batch) = batches.next().await {
             // The positions move only once the lines have room. If the caller cancels before, the next reading has them.
-            let Ok(room) = self.outlet.reserve().await else { break };
+            let Ok(room) = self.sender.reserve().await else { break };
             let mut lines = Vec::new();
             let result = batch.into_iter().try_for_each(|entry| {
                 entry.map(|entry| add_entry(&mut self.positions, &entry, range, &mut lines))
@@ -205,19 +208,21 @@ impl LogReader {
         Ok(())
     }
 
+    /// Reports why a reading has failed, if it has.
     async fn conclude(&mut self, result: Result<(), Error>) {
         match result {
             Err(error @ Error::DockerResponseServerError { status_code: NOT_IMPLEMENTED, .. }) => {
                 self.has_log = false;
                 self.report(Activity::HasNoLog(explain(&error))).await;
             }
-            // A removed container has no more output.
             Err(error) if !is_absent(&error) && !is_conflict(&error) => {
-                let (name, cause) = (&self.container.name, explain(&error));
+                let name = &self.container.name;
+                let cause = explain(&error);
                 let error = ClientError::new(format!("the output of {name} cannot be read: {cause}"));
                 // Without a receiver, the command is ending.
-                let _ = self.outlet.send(Err(error)).await;
+                let _ = self.sender.send(Err(error)).await;
             }
+            // The log has ended, or the container was removed and has no more output.
             _ => {}
         }
     }
@@ -230,14 +235,14 @@ fn add_entry(
     lines: &mut Vec<LogLine>,
 ) {
     let is_error = matches!(entry, LogOutput::StdErr { .. });
-    let (position, bytes) = (&mut positions[usize::from(is_error)], entry.as_ref());
-    match range.zip(without_time(bytes)) {
-        Some((range, (time, text))) => {
-            if range.since <= Some(time) && range.until.is_none_or(|until| time <= until) {
-                position.take(time, text, is_error, lines);
-            }
-        }
-        None => position.split(bytes, false, is_error, lines),
+    let position = &mut positions[usize::from(is_error)];
+    let bytes = entry.as_ref();
+    let (Some(range), Some((time, text))) = (range, without_time(bytes)) else {
+        // The output of an attached container has no times.
+        return position.split(bytes, false, is_error, lines);
+    };
+    if range.since.is_none_or(|since| since <= time) && range.until.is_none_or(|until| time <= until) {
+        position.take(time, text, is_error, lines);
     }
 }
 

@@ -19,5 +19,5 @@ pub use list::{ProjectContainers, ServiceContainer, engine_error};
 pub use log_reader::{Activity, LogLine, LogRange};
 pub use monitor::{Monitor, Subjects};
 pub use resources::{ResourceKind, Resources};
-pub use service_graph::{Need, ServiceGraph};
+pub use service_graph::{Dependency, ServiceGraph};
 pub use unowned::ContainerChange;

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::events::ContainerEvent;
 use super::list::{ProjectContainers, ServiceContainer};
-use super::log_reader::{Activity, LogRange, LogReader, Outlet};
+use super::log_reader::{Activity, ActivitySender, LogRange, LogReader};
 
 /// Batches of lines that wait for a slow reader. Further output waits in the engine's logs.
 const WAITING_BATCHES: usize = 16;
@@ -61,10 +61,10 @@ pub struct Monitor {
 impl Monitor {
     /// Reports a part of the logs that these containers have now, and then ends.
     pub fn read(containers: &ProjectContainers, initial: Vec<ServiceContainer>, range: LogRange) -> Self {
-        let (outlet, activities) = mpsc::channel(WAITING_BATCHES);
+        let (sender, activities) = mpsc::channel(WAITING_BATCHES);
         let mut tasks = JoinSet::new();
         for container in &initial {
-            let mut reader = LogReader::new(containers.client.clone(), container.clone(), outlet.clone());
+            let mut reader = LogReader::new(containers.client.clone(), container.clone(), sender.clone());
             tasks.spawn(async move {
                 reader.read(range, false).await;
                 reader.flush().await;
@@ -96,7 +96,7 @@ impl Monitor {
         initial.retain(|container| subjects.includes(container));
         let running = initial.iter().filter(|container| container.is_running());
         let running = running.map(|container| (container.id.clone(), container.service.clone())).collect();
-        let (outlet, activities) = mpsc::channel(WAITING_BATCHES);
+        let (sender, activities) = mpsc::channel(WAITING_BATCHES);
         let mut readers = Readers {
             containers: containers.clone(),
             subjects: subjects.clone(),
@@ -105,14 +105,17 @@ impl Monitor {
                 since: past.and_then(|past| past.since).max(Some(began)),
                 ..past.unwrap_or_default()
             },
-            outlet,
+            sender,
             inboxes: BTreeMap::new(),
             tasks: JoinSet::new(),
         };
-        initial.iter().for_each(|container| readers.add(container, past));
+        for container in &initial {
+            readers.add(container, past);
+        }
         let mut tasks = JoinSet::new();
         tasks.spawn(dispatch(readers, began));
-        let (containers, starts) = (containers.clone(), BTreeMap::new());
+        let containers = containers.clone();
+        let starts = BTreeMap::new();
         Ok(Self { containers, subjects, initial, began, activities, running, starts, _tasks: tasks })
     }
 
@@ -128,7 +131,7 @@ impl Monitor {
                 self.starts.insert(container.id.clone(), *time);
             }
             Some((container, Activity::Exited(_))) => drop(self.running.remove(&container.id)),
-            _ => {}
+            Some((_, Activity::Wrote(_) | Activity::HasNoLog(_))) | None => {}
         }
         Ok(next)
     }
@@ -149,7 +152,9 @@ impl Monitor {
     /// The engine does not answer.
     pub async fn is_behind(&self) -> Result<bool> {
         let listed = self.containers.list().await?;
-        for container in listed.iter().filter(|one| self.subjects.includes(one) && !one.is_running()) {
+        for container in
+            listed.iter().filter(|container| self.subjects.includes(container) && !container.is_running())
+        {
             let started = self.containers.state_of(container).await?.and_then(|state| state.started_at);
             let started = started.and_then(|text| Timestamp::parse_rfc3339(&text).ok());
             let reported = self.starts.get(&container.id).copied().unwrap_or(self.began);
@@ -161,7 +166,7 @@ impl Monitor {
     }
 }
 
-/// The time on the engine's machine, whose clock stamps logs and events. Our own clock serves if the engine does not tell.
+/// The time on the engine's machine, whose clock gives logs and events their times. Our own clock serves if the engine does not tell.
 async fn engine_time(containers: &ProjectContainers) -> Timestamp {
     let own = SystemClock::new().now().wall;
     let text = containers.client.info().await.ok().and_then(|info| info.system_time);
@@ -174,8 +179,8 @@ struct Readers {
     subjects: Subjects,
     /// The part of the logs that is new.
     range: LogRange,
-    outlet: Outlet,
-    /// The way to each task, by the id of its container. Only starts and exits wait here, so the queues stay short.
+    sender: ActivitySender,
+    /// The channel to each task, by the id of its container. Only starts and exits wait here, so the queues stay short.
     inboxes: BTreeMap<String, mpsc::UnboundedSender<ContainerEvent>>,
     tasks: JoinSet<()>,
 }
@@ -183,8 +188,8 @@ struct Readers {
 impl Readers {
     fn add(&mut self, container: &ServiceContainer, past: Option<LogRange>) {
         let (inbox, events) = mpsc::unbounded_channel();
-        let reader = LogReader::new(self.containers.client.clone(), container.clone(), self.outlet.clone());
-        let range = (!self.subjects.silent.contains(&container.service)).then_some(self.range);
+        let reader = LogReader::new(self.containers.client.clone(), container.clone(), self.sender.clone());
+        let range = if self.subjects.silent.contains(&container.service) { None } else { Some(self.range) };
         self.tasks.spawn(follow_container(reader, events, past, range));
         self.inboxes.insert(container.id.clone(), inbox);
     }
@@ -200,8 +205,10 @@ impl Readers {
                 let _ = self.inboxes[&id].send(event);
             }
             "destroy" => drop(self.inboxes.remove(&id)),
+            // No other event begins or ends the output of a chosen container.
             _ => {}
         }
+        // Free the tasks that have ended. They report their errors through `sender`.
         while self.tasks.try_join_next().is_some() {}
     }
 }
@@ -217,7 +224,7 @@ async fn dispatch(mut readers: Readers, since: Timestamp) {
         }
     };
     // Without a receiver, the command is ending.
-    let _ = readers.outlet.send(Err(error)).await;
+    let _ = readers.sender.send(Err(error)).await;
 }
 
 /// Reports on one container until it is removed. `range` is `None` if its output is not wanted.
@@ -232,13 +239,13 @@ async fn follow_container(
     }
     let mut is_running = reader.container.is_running();
     loop {
-        let event = match range.filter(|_| is_running) {
-            Some(range) => tokio::select! {
+        let event = match range {
+            Some(range) if is_running => tokio::select! {
                 biased;
                 event = events.recv() => event,
                 () = follow_run(&mut reader, range) => events.recv().await,
             },
-            None => events.recv().await,
+            _ => events.recv().await,
         };
         let Some(event) = event else { return };
         is_running = event.action == "start";
@@ -252,6 +259,7 @@ async fn follow_container(
             reader.read(LogRange { until: Some(until), ..range }, false).await;
             reader.flush().await;
         }
+        // An exit without a known code must not look like a success.
         let code = reader.container.label("exitCode").and_then(|code| code.parse().ok());
         reader.report(Activity::Exited(code.unwrap_or(u8::MAX))).await;
     }

@@ -84,6 +84,7 @@ impl ProjectContainers {
     /// The engine refuses for another reason.
     pub async fn remove_resource(&self, kind: ResourceKind, name: &str) -> Result<bool> {
         let client = &self.client;
+        // The helper containers of the service proxy do not keep a network in use: `remove_network` removes them.
         let is_relay = |name: &Option<String>| name.iter().any(|name| name.starts_with(ADDRESS_RELAY_PREFIX));
         let removed = match kind {
             ResourceKind::Container => client.remove_container(name, None).await,

@@ -15,9 +15,9 @@ const CONDITIONS: [(&str, Condition); 3] = [
     ("service_completed_successfully", Condition::Completed),
 ];
 
-/// A service that another one waits for.
+/// An entry of `depends_on`: a service that another one waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Need {
+pub struct Dependency {
     /// Its name.
     pub service: String,
     /// What the other one waits for.
@@ -30,13 +30,13 @@ pub struct Need {
 
 /// The services of a project, each with those that it depends on.
 #[derive(Clone, Debug, Default)]
-pub struct ServiceGraph(BTreeMap<String, Vec<Need>>);
+pub struct ServiceGraph(BTreeMap<String, Vec<Dependency>>);
 
 impl ServiceGraph {
     /// The graph of the enabled services.
     pub fn of_project(project: &Project) -> Self {
         let services = project.services.iter().map(|(name, service)| {
-            let needs = service.depends_on.iter().map(|(other, dependency)| Need {
+            let needs = service.depends_on.iter().map(|(other, dependency)| Dependency {
                 service: other.clone(),
                 condition: dependency.condition,
                 is_followed: dependency.is_followed,
@@ -69,15 +69,17 @@ impl ServiceGraph {
     }
 
     /// The services of the graph that a service waits for.
-    pub fn needs<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a Need> + use<'a> {
+    pub fn needs<'a>(&'a self, service: &str) -> impl Iterator<Item = &'a Dependency> + use<'a> {
         self.0.get(service).into_iter().flatten().filter(|need| self.0.contains_key(&need.service))
     }
 
     /// The value of Compose's label with the dependencies of a service.
     pub fn label(&self, service: &str) -> String {
         let entries = self.needs(service).map(|need| {
-            let condition =
-                CONDITIONS.iter().find(|(_, one)| *one == need.condition).map_or("", |(name, _)| name);
+            let condition = CONDITIONS
+                .iter()
+                .find(|(_, condition)| *condition == need.condition)
+                .map_or("", |(name, _)| name);
             format!("{}:{condition}:{}", need.service, need.is_followed)
         });
         entries.collect::<Vec<_>>().join(",")
@@ -87,27 +89,29 @@ impl ServiceGraph {
     pub fn with_dependencies(&self, mut services: BTreeSet<String>) -> BTreeSet<String> {
         let mut next = Vec::from_iter(services.clone());
         while let Some(name) = next.pop() {
-            let needed = self.needs(&name).map(|need| need.service.clone());
-            next.extend(needed.filter(|other| services.insert(other.clone())));
+            for need in self.needs(&name) {
+                if services.insert(need.service.clone()) {
+                    next.push(need.service.clone());
+                }
+            }
         }
         services
     }
 
-    /// Adds the services that have such a dependency on these, directly or through others.
+    /// Adds the services that depend on these, directly or through others. Only dependencies for which `counts` holds are followed.
     pub fn with_dependents(
         &self,
         mut services: BTreeSet<String>,
-        counts: fn(&Need) -> bool,
+        counts: fn(&Dependency) -> bool,
     ) -> BTreeSet<String> {
         let mut next = Vec::from_iter(services.clone());
         while let Some(name) = next.pop() {
-            let waiting = self
-                .0
-                .iter()
-                .filter(|(_, needs)| needs.iter().any(|need| need.service == name && counts(need)));
-            next.extend(
-                waiting.map(|(other, _)| other.clone()).filter(|other| services.insert(other.clone())),
-            );
+            for (other, needs) in &self.0 {
+                let depends = needs.iter().any(|need| need.service == name && counts(need));
+                if depends && services.insert(other.clone()) {
+                    next.push(other.clone());
+                }
+            }
         }
         services
     }
@@ -128,13 +132,18 @@ impl ServiceGraph {
 }
 
 /// Reads `SERVICE:CONDITION:RESTART`, with commas. Early versions of Docker Compose wrote only the first parts.
-fn parse(label: &str) -> Vec<Need> {
+fn parse(label: &str) -> Vec<Dependency> {
     let needs = label.split(',').filter_map(|entry| {
         let mut parts = entry.split(':');
         let service = parts.next().filter(|name| !name.is_empty())?.to_owned();
         let condition = parts.next().and_then(|text| CONDITIONS.iter().find(|(name, _)| *name == text));
         let condition = condition.map_or(Condition::Started, |(_, condition)| *condition);
-        Some(Need { service, condition, is_followed: parts.next() != Some("false"), is_optional: false })
+        Some(Dependency {
+            service,
+            condition,
+            is_followed: parts.next() != Some("false"),
+            is_optional: false,
+        })
     });
     needs.collect()
 }

@@ -64,6 +64,7 @@ impl ProjectContainers {
         };
         match ended {
             Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(engine_error(error)),
+            // A conflict means that the container no longer runs, or that the engine is removing it already.
             _ => Ok(()),
         }
     }
@@ -76,7 +77,7 @@ impl ProjectContainers {
         loop {
             let found = self.client.read_container(container).await.map_err(engine_error)?;
             let state = found.state.unwrap_or_default();
-            let exit_code = state.exit_code.filter(|_| state.running != Some(true));
+            let exit_code = if state.running == Some(true) { None } else { state.exit_code };
             let problem = match (condition, exit_code, state.health.and_then(|health| health.status)) {
                 (Condition::Started, ..) | (Condition::Completed, Some(0), _) => return Ok(()),
                 (_, Some(code), _) => format!("exited ({code})"),

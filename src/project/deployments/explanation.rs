@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 /// Number of lines of stdout and of stderr that are shown of the last task that ended.
 const LAST_LINES: usize = 5;
 
-/// What a service is waiting for, as JSON and as lines for people.
+/// What a service is waiting for, as JSON and as lines for people. The JSON is the whole answer of the cluster, whatever its version,
+/// with the injected faults and the last output of the service.
 pub async fn explanation(services: &MarathonClient, service: &Service) -> Result<(Value, Vec<String>)> {
     let mut json = services.explain(&service.id).await?;
     let found: Explanation = typed(json.clone())?;
@@ -45,9 +46,10 @@ pub async fn explanation(services: &MarathonClient, service: &Service) -> Result
             _ => "- its tasks are starting, and nothing blocks that".to_owned(),
         });
     }
-    let notes = found.autoscaling.iter().enumerate();
-    lines
-        .extend(notes.map(|(at, note)| format!("{} {note}", if at == 0 { "- autoscaling:" } else { "   " })));
+    for (index, note) in found.autoscaling.iter().enumerate() {
+        let prefix = if index == 0 { "- autoscaling:" } else { "   " };
+        lines.push(format!("{prefix} {note}"));
+    }
     // A service that crashes again and again looks settled between two crashes.
     let is_quiet = service.is_settled() && found.recent_ends == 0;
     let output = match last_ended(found) {
@@ -88,6 +90,7 @@ pub(crate) async fn output_of_last_task(services: &MarathonClient, service_id: &
     lines.iter().flat_map(|line| ["\n", line]).collect()
 }
 
+/// The lines that quote the output of a task.
 fn shown_output(output: &[(Stream, Vec<String>)]) -> Vec<String> {
     let mut lines = Vec::new();
     for (stream, text) in output {

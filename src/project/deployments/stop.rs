@@ -1,4 +1,7 @@
-//! Stops services in the order of their dependencies.
+//! Stops and removes services, each before those that it depends on, for `mesita stop` and `mesita down`.
+//!
+//! The services of one compose project go in a *release*: a numbered change that the cluster carries through, and on which it gives a
+//! verdict. Other services, and clusters of earlier versions, need a series of requests to Marathon's `/v2`.
 
 use std::time::Duration;
 
@@ -24,15 +27,18 @@ pub async fn stop(
     reporter: &dyn Reporter,
 ) -> Result<()> {
     let change = if single.is_empty() { None } else { Some(services.end_instances(single).await?) };
-    match (shelve(services, whole).await?, timeout) {
-        (Some(_), None) => {}
-        (Some((client, release)), Some(timeout)) => {
-            await_removal(&client, release, whole, timeout, reporter).await?
+    let release = remove_keeping_definitions(services, whole).await?;
+    let Some(timeout) = timeout else {
+        if release.is_none() {
+            remove_without_waiting(services, whole).await?;
         }
-        (None, None) => withdraw(services, whole).await?,
-        (None, Some(timeout)) => stop_in_order(services, whole, timeout, reporter).await?,
+        return Ok(());
+    };
+    match release {
+        Some((client, number)) => await_removal(&client, number, whole, timeout, reporter).await?,
+        None => stop_in_order(services, whole, timeout, reporter).await?,
     }
-    let Some((change, timeout)) = change.zip(timeout) else { return Ok(()) };
+    let Some(change) = change else { return Ok(()) };
     wait::settled(services, &change, timeout, reporter).await
 }
 
@@ -62,11 +68,11 @@ pub async fn stop_in_order(
     Ok(())
 }
 
-/// Does the same without waiting.
+/// Stops and removes services as [`stop_in_order`] does, but returns once the cluster has the requests.
 ///
 /// # Errors
 /// The cluster refuses.
-pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<()> {
+pub async fn remove_without_waiting(services: &MarathonClient, list: &[Service]) -> Result<()> {
     // Once all of them are stopping, each one ends before those that it depends on.
     if list.len() > 1 {
         services.suspend(list).await?;
@@ -82,11 +88,16 @@ pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<()>
 ///
 /// # Errors
 /// The cluster refuses.
-async fn shelve(services: &MarathonClient, list: &[Service]) -> Result<Option<(ProjectClient, u64)>> {
-    let project = list.first().and_then(|first| first.project.as_deref());
+async fn remove_keeping_definitions(
+    services: &MarathonClient,
+    list: &[Service],
+) -> Result<Option<(ProjectClient, u64)>> {
+    let Some(project) = list.first().and_then(|first| first.project.as_deref()) else { return Ok(None) };
     let is_member =
-        |one: &Service| one.is_in(project) && project.is_some_and(|own| one.id == app_id(own, &one.name));
-    let Some(project) = project.filter(|_| list.iter().all(is_member)) else { return Ok(None) };
+        |service: &Service| service.is_in(Some(project)) && service.id == app_id(project, &service.name);
+    if !list.iter().all(is_member) {
+        return Ok(None);
+    }
     let client = ProjectClient::new(services.target(), project)?;
     let names = list.iter().map(|service| service.name.clone()).collect();
     let removal = Removal { services: Some(names), keeps_definitions: true, ..Removal::default() };
@@ -114,11 +125,14 @@ pub async fn delete_project(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<()> {
-    let project = project.filter(|_| !list.is_empty() && list.iter().all(|service| service.is_in(project)));
-    let client = match project.map(|project| ProjectClient::new(services.target(), project)).transpose()? {
-        Some(client) if client.is_supported().await? => client,
+    let are_all_members = !list.is_empty() && list.iter().all(|service| service.is_in(project));
+    let client = match project {
+        Some(project) if are_all_members => ProjectClient::new(services.target(), project)?,
         _ => return stop_in_order(services, list, timeout, reporter).await,
     };
+    if !client.is_supported().await? {
+        return stop_in_order(services, list, timeout, reporter).await;
+    }
     let names = list.iter().map(|service| service.name.clone()).collect();
     let leftovers = Leftovers { one_offs: true, ..Leftovers::default() };
     let removal = Removal { services: Some(names), leftovers, ..Removal::default() };
@@ -140,7 +154,9 @@ async fn await_removal(
     reporter: &dyn Reporter,
 ) -> Result<()> {
     let mut progress = reporter.progress();
-    list.iter().for_each(|service| progress.set(&service.name, "stopping"));
+    for service in list {
+        progress.set(&service.name, "stopping");
+    }
     let verdict = tokio::time::timeout(timeout, client.verdict(release)).await;
     progress.finish();
     let late = |_| {
@@ -153,7 +169,7 @@ async fn await_removal(
         Verdict::Superseded => {
             Err(ClientError::with(Exit::DeploymentFailed, "a service was deployed again meanwhile"))
         }
-        // The services have ended, and only something on a machine stays.
+        // A removal fails only after its services have ended, if a container, network or volume stays on a machine.
         Verdict::Failed(failure) => {
             reporter.warning(&failure.message);
             Ok(())

@@ -1,9 +1,10 @@
 //! `mesita down`: stops a project, and removes what belongs to it except for named volumes.
 //!
-//! `Subject` finds the project. If it has a cluster of its own, that ends, too ([`end_process`]). In a cluster that was
+//! `ProjectToStop` finds the project. If it has a cluster of its own, that ends, too ([`end_process`]). In a cluster that was
 //! started elsewhere, only the project's services end (`stop_in_shared_cluster`). Such a cluster can have several
 //! machines, and volumes on all of them ([`ProjectVolumes`]). `clean_up` then removes what is left on this machine, also
-//! after a cluster was killed or the machine was restarted. It leaves everything that another owner of the project may use.
+//! after a cluster was killed or the machine was restarted. It leaves everything that another owner of the project may use:
+//! Docker Compose, or another cluster on the same engine.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -24,12 +25,12 @@ use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_docker::containerizer::Reaper;
 
-use self::subject::Subject;
+use self::subject::ProjectToStop;
 use crate::cluster_search::{self, ProjectCluster, Search, is_on_this_machine, uses_this_engine};
 use crate::deployments::stop;
 use crate::local::project_lock::ProjectLock;
-use crate::local::project_state::{DeploymentRecord, ProjectState};
-use crate::local::stop::end_process;
+use crate::local::project_state::{DeploymentRecord, GeneratedFilesPolicy, ProjectState};
+use crate::local::stop::{Shutdown, end_process};
 use crate::orphans::{self, OrphanPolicy};
 use crate::volumes::{self, ProjectVolumes};
 use crate::{leftovers, owners, volume_origin};
@@ -95,10 +96,15 @@ pub async fn down(
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
 ) -> Result<(Project, DownOutcome)> {
-    let subject = Subject::find(options.project_name.clone(), &options.files, access.addr.is_some())?;
+    let subject = ProjectToStop::find(options.project_name.clone(), &options.files, access.addr.is_some())?;
     let project = &subject.project;
     let _lock = ProjectLock::take(project, options.timeout, reporter).await?;
     let cluster = Box::pin(find_cluster(project, access, reporter)).await?;
+    if options.volumes
+        && let Some(error) = &subject.file_error
+    {
+        reporter.warning(&format!("the compose file cannot be read, so the labels of the volumes decide which belong to the project: {error}"));
+    }
     confirm_other_folder(project, cluster.as_ref(), options, consent, reporter).await?;
     let mut outcome = match &cluster {
         Some(cluster) => Box::pin(stop_in(cluster, &subject, options, consent, reporter)).await?,
@@ -106,7 +112,7 @@ pub async fn down(
     };
     let mut volumes = BTreeSet::new();
     if options.volumes {
-        volumes.extend(subject.defined_volumes().0);
+        volumes.extend(subject.own_volumes());
         volumes.extend(outcome.in_cluster.iter().flat_map(|in_cluster| in_cluster.named.clone()));
     }
     // The user may name a cluster on another machine, while a project with the same name has its data on this one.
@@ -115,7 +121,9 @@ pub async fn down(
     } else {
         remove_generated_files(project).await?;
     }
-    if let Some(in_cluster) = outcome.in_cluster.take().filter(|_| outcome.other_owner.is_none()) {
+    if outcome.other_owner.is_none()
+        && let Some(in_cluster) = outcome.in_cluster.take()
+    {
         volumes.extend(outcome.removed.iter().cloned());
         let mut of_agents = in_cluster.remove(&Vec::from_iter(volumes), reporter).await?;
         of_agents.retain(|name| !outcome.removed.contains(name));
@@ -150,6 +158,7 @@ async fn find_cluster(
         }
         Search::Absent => {}
     }
+    // No cluster runs the project, so it is no error if none is the obvious one to ask for its volumes.
     let (Some(name), Ok(target)) = (&project.name, cluster_search::fallback(project, access)) else {
         return Ok(None);
     };
@@ -162,7 +171,12 @@ async fn find_cluster(
         // The node of another user may run the project, unless this user's cluster was killed.
         Err(error) if error.exit == Exit::NotAuthorized && !was_killed => Err(error),
         // A node without a master cannot say whether its cluster has the project.
-        Err(_) if !was_killed => LocalNode::find().map(LocalNode::master).transpose().map(|_| None),
+        Err(_) if !was_killed => {
+            if let Some(node) = LocalNode::find() {
+                node.master()?;
+            }
+            Ok(None)
+        }
         // No other cluster runs.
         Err(_) => Ok(None),
     }
@@ -176,15 +190,21 @@ async fn confirm_other_folder(
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
 ) -> Result<()> {
-    let killed = || Some(ProjectState::of(project.clone()).ok()?.started?.project);
-    let mut origin = cluster.and_then(|cluster| cluster.origin(project)).or_else(killed);
+    // A user who gives the name means the project from whichever folder.
+    if options.project_name.is_some() {
+        return Ok(());
+    }
+    let mut origin = cluster.and_then(|cluster| cluster.origin(project));
+    // A killed cluster has left the record of its start, if this user has a state directory.
+    if origin.is_none()
+        && let Ok(state) = ProjectState::of(project.clone())
+    {
+        origin = state.started.map(|record| record.project);
+    }
     if origin.is_none() && options.volumes {
         origin = volume_origin::in_other_folder(project).await?;
     }
-    let Some(origin) = origin.filter(|origin| options.project_name.is_none() && project.is_copy_of(origin))
-    else {
-        return Ok(());
-    };
+    let Some(origin) = origin.filter(|origin| project.is_copy_of(origin)) else { return Ok(()) };
     reporter.warning(&project.copy_warning(&origin));
     if options.volumes { consent.for_other_folder(project) } else { Ok(()) }
 }
@@ -192,7 +212,7 @@ async fn confirm_other_folder(
 /// Ends the services of the project in a cluster, and the cluster if it was started for them.
 async fn stop_in(
     cluster: &ProjectCluster,
-    subject: &Subject,
+    subject: &ProjectToStop,
     options: &DownOptions,
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
@@ -202,16 +222,10 @@ async fn stop_in(
     let Some(own) = cluster.own.as_ref().filter(is_of_subject) else {
         return stop_in_shared_cluster(&services, subject, options, consent, reporter).await;
     };
-    // A cluster that does not answer is killed.
-    let list = services.list().await.unwrap_or_default();
-    let guests = DeploymentRecord::list()
-        .into_iter()
-        .filter(|deployed| cluster.target.is_at(&Target::at(&deployed.address)));
-    let guest = guests.map(|deployed| deployed.record.project).find(|guest| {
-        guest.name != subject.project.name && list.iter().any(|service| service.is_in(guest.name.as_deref()))
-    });
-    if let Some(guest) = guest.filter(|_| subject.project.name.is_some()) {
-        let (title, folder) = (guest.title(), guest.folder.display());
+    let list = services_before_shutdown(services.list().await, reporter)?;
+    if let Some(other) = other_project_in(&cluster.target, &subject.project, &list) {
+        let title = other.title();
+        let folder = other.folder.display();
         reporter.note(&format!(
             "the cluster goes on, because it also runs {title}, which was deployed from {folder}"
         ));
@@ -219,20 +233,52 @@ async fn stop_in(
     }
     consent.for_services(&services, &list).await?;
     Box::pin(faults::heal_before_removal(&cluster.target, own.project.name.as_deref())).await;
-    let stopped = shown(&list, own.project.name.as_deref());
+    let stopped = short_names(&list, own.project.name.as_deref());
     let ended =
         stop::delete_project(&services, own.project.name.as_deref(), &list, options.timeout, reporter).await;
-    if let Err(error) = &ended {
-        tracing::warn!("the services did not end in order, so they are killed: {error}");
-    }
-    end_process(own, ended.is_ok()).await?;
+    let shutdown = match ended {
+        Ok(()) => Shutdown::Graceful,
+        Err(error) => {
+            tracing::warn!("the services did not end in order, so they are killed: {error}");
+            Shutdown::Immediate
+        }
+    };
+    end_process(own, shutdown).await?;
     Ok(DownOutcome { stopped, ..DownOutcome::default() })
+}
+
+/// The services of a cluster that `down` is about to end. They decide whether it must go on for other projects, and whether the
+/// user must agree to the loss of persistent volumes. `down` must be able to end a cluster that hangs, but not one that refuses.
+fn services_before_shutdown(listed: Result<Vec<Service>>, reporter: &dyn Reporter) -> Result<Vec<Service>> {
+    match listed {
+        Err(error) if error.exit != Exit::NotAuthorized => {
+            reporter.warning(&format!(
+                "the cluster does not list its services, and ends with all of them: {error}"
+            ));
+            Ok(Vec::new())
+        }
+        listed => listed,
+    }
+}
+
+/// Another compose project that this user has deployed to the cluster of `project`, and that has services in `list`.
+fn other_project_in(cluster: &Target, project: &Project, list: &[Service]) -> Option<Project> {
+    let name = project.name.as_ref()?;
+    for deployed in DeploymentRecord::list() {
+        let other = deployed.record.project;
+        let has_services = list.iter().any(|service| service.is_in(other.name.as_deref()));
+        if other.name.as_ref() != Some(name) && has_services && cluster.is_at(&Target::at(&deployed.address))
+        {
+            return Some(other);
+        }
+    }
+    None
 }
 
 /// Stops the services of the project in a cluster that also serves others.
 async fn stop_in_shared_cluster(
     services: &MarathonClient,
-    subject: &Subject,
+    subject: &ProjectToStop,
     options: &DownOptions,
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
@@ -241,7 +287,9 @@ async fn stop_in_shared_cluster(
     let mut list = services.list().await?;
     list.retain(|service| service.is_in(Some(name)));
     let mut has_orphans = false;
-    if let Some(definition) = subject.definition.as_ref().filter(|_| !options.remove_orphans) {
+    if !options.remove_orphans
+        && let Some(definition) = &subject.definition
+    {
         let policy = OrphanPolicy::new(definition, false);
         let (orphans, kept): (Vec<Service>, Vec<Service>) =
             list.into_iter().partition(|service| policy.is_orphan(service));
@@ -255,7 +303,7 @@ async fn stop_in_shared_cluster(
     let volumes = ProjectVolumes::of(services.clone(), &list, reporter).await?;
     stop::delete_project(services, Some(name), &list, options.timeout, reporter).await?;
     Ok(DownOutcome {
-        stopped: shown(&list, Some(name)),
+        stopped: short_names(&list, Some(name)),
         in_cluster: Some(volumes),
         has_orphans,
         ..DownOutcome::default()
@@ -264,22 +312,15 @@ async fn stop_in_shared_cluster(
 
 /// Removes what is left of the project on this machine. `named` has the named volumes that are known to belong to it.
 async fn clean_up(
-    subject: &Subject,
+    subject: &ProjectToStop,
     named: &BTreeSet<String>,
     options: &DownOptions,
     outcome: &mut DownOutcome,
     reporter: &dyn Reporter,
 ) -> Result<()> {
-    let (project, reaper) = (&subject.project, Reaper::default());
-    let (clusters, engine) = (clusters::list(), EngineChoice::current());
-    let mut states = ProjectState::list();
-    states.retain(|state| {
-        let is_meant = state.project.name.is_some() || options.project_name.is_none();
-        is_meant && state.started.as_ref().is_some_and(|record| record.is(project, &engine))
-    });
-    states.extend(ProjectState::of(project.clone()).ok().filter(|state| state.started.is_none()));
-    // The user may have named another cluster, while that of the project still runs.
-    states.retain(|state| !clusters.iter().any(|cluster| cluster.uses(&state.data_dir())));
+    let project = &subject.project;
+    let reaper = Reaper::default();
+    let states = states_without_cluster(project, options);
     let mut left = BTreeSet::new();
     for state in &states {
         left.extend(leftovers::end_leftovers(&reaper, project, &state.data_dir()).await?);
@@ -293,32 +334,35 @@ async fn clean_up(
     left.extend(killed.ended);
     left.retain(|service| !outcome.stopped.contains(service));
     outcome.stopped.extend(left);
-    let mut is_used = false;
+    let mut has_containers = false;
     if let Some(name) = &project.name {
         let mut containers = owners::containers(name).await?;
-        is_used = !containers.is_empty();
-        if let Some(in_cluster) = outcome.in_cluster.as_ref().filter(|_| is_used) {
+        has_containers = !containers.is_empty();
+        if has_containers && let Some(in_cluster) = &outcome.in_cluster {
             // Services that the compose file no longer has go on, but have no other owner.
             let own = in_cluster.services.framework_id().await?;
             containers.retain(|container| !container.is_of(own.as_deref()));
         }
         outcome.other_owner = containers.into_iter().next().map(|container| container.refusal);
     }
+    let generated = if has_containers { GeneratedFilesPolicy::Keep } else { GeneratedFilesPolicy::Remove };
     for state in &states {
-        state.remove(is_used)?;
+        state.remove(generated)?;
     }
-    if let Some(name) = project.name.as_ref().filter(|_| outcome.other_owner.is_none()) {
+    if outcome.other_owner.is_none()
+        && let Some(name) = &project.name
+    {
         outcome.removed = reaper.remove_project_volumes(name, false).await.map_err(ClientError::of)?;
-        if !is_used
+        if !has_containers
             && !outcome.has_orphans
             && let Err(problem) = reaper.free_release_images(name).await
         {
             reporter.warning(&format!("the images of earlier releases stay: {problem}"));
         }
         if options.volumes {
-            let mut spared = subject.defined_volumes().1;
+            let mut spared = subject.external_volumes();
             if let Some(in_cluster) = &outcome.in_cluster {
-                spared.extend(in_cluster.contested().await?);
+                spared.extend(in_cluster.diverged().await?);
             }
             outcome.removed.extend(remove_named_volumes(subject, name, named, &spared).await?);
             volume_origin::forget(project);
@@ -327,19 +371,39 @@ async fn clean_up(
     Ok(())
 }
 
+/// The state directories of the project that no running cluster uses.
+fn states_without_cluster(project: &Project, options: &DownOptions) -> Vec<ProjectState> {
+    let engine = EngineChoice::current();
+    let mut states = ProjectState::list();
+    states.retain(|state| {
+        let is_meant = state.project.name.is_some() || options.project_name.is_none();
+        is_meant && state.started.as_ref().is_some_and(|record| record.is(project, &engine))
+    });
+    // A project that never ran in the background may still have generated files, if this user has a state directory.
+    if let Ok(state) = ProjectState::of(project.clone())
+        && state.started.is_none()
+    {
+        states.push(state);
+    }
+    // The user may have named another cluster, while that of the project still runs.
+    let clusters = clusters::list();
+    states.retain(|state| !clusters.iter().any(|cluster| cluster.uses(&state.data_dir())));
+    states
+}
+
 /// Removes the secrets and configs that were written for a cluster elsewhere, unless the project also runs here.
 async fn remove_generated_files(project: &Project) -> Result<()> {
     let (Some(name), Ok(state)) = (&project.name, ProjectState::of(project.clone())) else { return Ok(()) };
     if state.data_dir().exists() || !owners::containers(name).await?.is_empty() {
         return Ok(());
     }
-    state.remove(false)
+    state.remove(GeneratedFilesPolicy::Remove)
 }
 
 /// Removes the named volumes of a project from the engine: `named`, and the unused ones whose label shows that they were
 /// created for the project, except for the `spared` ones.
 async fn remove_named_volumes(
-    subject: &Subject,
+    subject: &ProjectToStop,
     name: &str,
     named: &BTreeSet<String>,
     spared: &BTreeSet<String>,
@@ -352,6 +416,28 @@ async fn remove_named_volumes(
     volumes::remove_from_engine(&Vec::from_iter(volumes.difference(spared).cloned())).await
 }
 
-fn shown(list: &[Service], project: Option<&str>) -> Vec<String> {
+fn short_names(list: &[Service], project: Option<&str>) -> Vec<String> {
     list.iter().map(|service| service.short_name(project).to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures_tests::RecordingReporter;
+
+    #[test]
+    fn a_cluster_that_refuses_the_token_is_not_taken_for_empty() {
+        let refusal = ClientError::with(Exit::NotAuthorized, "the token is wrong");
+        let listed = services_before_shutdown(Err(refusal.clone()), &RecordingReporter::default());
+        assert_eq!(listed.err(), Some(refusal));
+    }
+
+    #[test]
+    fn a_cluster_that_hangs_ends_with_a_warning() {
+        let reporter = RecordingReporter::default();
+        let silence = ClientError::with(Exit::TimedOut, "no answer");
+        assert!(services_before_shutdown(Err(silence), &reporter).is_ok_and(|list| list.is_empty()));
+        let warnings = reporter.warnings();
+        assert!(matches!(&warnings[..], [only] if only.ends_with("no answer")), "{warnings:?}");
+    }
 }

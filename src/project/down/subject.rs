@@ -14,15 +14,17 @@ use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Request};
 
 /// The project to stop.
-pub(super) struct Subject {
+pub(super) struct ProjectToStop {
     /// Its name decides whose volumes are removed, so it is the name under which the services run. Its folder is empty if
     /// the command runs in an unrelated one.
     pub(super) project: Project,
     /// What its compose file says, if that can be read.
     pub(super) definition: Option<reader::Project>,
+    /// Why its compose file cannot be read, if it has one.
+    pub(super) file_error: Option<ClientError>,
 }
 
-impl Subject {
+impl ProjectToStop {
     /// Finds the project with the name that the user gives, else that of the files, else that of the current folder.
     /// `has_address` says that the user names a cluster, so that killed clusters of this machine play no part.
     ///
@@ -42,24 +44,33 @@ impl Subject {
         let request = Request { project_name: project.name.clone(), creates_no_containers: true, ..request };
         // The file of another project would name the wrong volumes.
         let is_own_file = folder::locate(&request).is_some_and(|found| found.folder == project.folder);
-        let definition =
-            is_own_file.then(|| folder::load(&request).ok()).flatten().map(|loaded| loaded.project);
-        Ok(Self { project, definition })
+        let mut found = Self { project, definition: None, file_error: None };
+        if is_own_file {
+            match folder::load(&request) {
+                Ok(loaded) => found.definition = Some(loaded.project),
+                Err(error) => found.file_error = Some(error),
+            }
+        }
+        Ok(found)
     }
 
-    /// Names of the volumes that the compose file defines: the project's own ones, and the external ones.
-    pub(super) fn defined_volumes(&self) -> (BTreeSet<String>, BTreeSet<String>) {
-        let names = |is_external: bool| {
-            let volumes = self.definition.iter().flat_map(|definition| definition.volumes.values());
-            volumes
-                .filter(|volume| volume.is_external == is_external)
-                .map(|volume| volume.name.clone())
-                .collect()
-        };
-        (names(false), names(true))
+    /// Names of the volumes that the compose file creates.
+    pub(super) fn own_volumes(&self) -> BTreeSet<String> {
+        self.volumes().filter(|volume| !volume.is_external).map(|volume| volume.name.clone()).collect()
+    }
+
+    /// Names of the volumes that the compose file declares as external.
+    pub(super) fn external_volumes(&self) -> BTreeSet<String> {
+        self.volumes().filter(|volume| volume.is_external).map(|volume| volume.name.clone()).collect()
+    }
+
+    fn volumes(&self) -> impl Iterator<Item = &reader::model::Volume> {
+        self.definition.iter().flat_map(|definition| definition.volumes.values())
     }
 }
 
+/// The project with the name that the user gives. It gets the current folder only if the files there, or the `records` of
+/// clusters and deployments, show that the folder belongs to it.
 fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Result<Project> {
     let is_valid =
         |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_".contains(letter);
@@ -69,7 +80,10 @@ fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Re
     }
     let name = Some(name);
     let of_file = folder::locate(request);
-    let here = of_file.clone().map_or_else(folder::current, Ok)?.folder;
+    let here = match &of_file {
+        Some(found) => found.folder.clone(),
+        None => folder::current()?.folder,
+    };
     let deployed = DeploymentRecord::list().into_iter().map(|deployed| deployed.record);
     let is_of_folder = !request.files.is_empty()
         || of_file.is_some_and(|found| found.name == name)
@@ -80,6 +94,7 @@ fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Re
     Ok(Project { name, folder: if is_of_folder { here } else { PathBuf::new() } })
 }
 
+/// The project of the files that the user names.
 fn of_files(request: &Request) -> Result<Project> {
     let use_name = "--project-name stops a project without its files";
     if let Some(missing) = request.files.iter().find(|file| !file.is_file() && !pipes::is_pipe(file)) {
@@ -89,6 +104,7 @@ fn of_files(request: &Request) -> Result<Project> {
         .ok_or_else(|| ClientError::usage("the files give the project no name").hint(use_name))
 }
 
+/// The project of the current folder: under the name with which it was started, else the only one that was deployed from here.
 fn of_current_folder(request: &Request, records: Vec<ProjectRecord>) -> Result<Project> {
     let here = folder::as_started(records.into_iter())?;
     if here.name.is_some() {
@@ -105,4 +121,28 @@ fn of_current_folder(request: &Request, records: Vec<ProjectRecord>) -> Result<P
             .hint("name the project: `mesita down --project-name NAME`; `mesita projects` lists what runs"));
     }
     folder::meant()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mistake_of_a_compose_file_is_kept_for_a_warning() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let files = [folder.path().join("compose.yaml")];
+        let find = |key: &str| {
+            let volumes = "volumes: {data: {}, kept: {external: true}}";
+            let text = format!(
+                "name: shop\nservices: {{db: {{{key}: a, volumes: ['data:/a', 'kept:/b']}}}}\n{volumes}"
+            );
+            std::fs::write(&files[0], text).expect("written");
+            ProjectToStop::find(None, &files, true).expect("the name is enough")
+        };
+        let valid = find("image");
+        assert_eq!(Vec::from_iter(valid.own_volumes()), ["shop_data"]);
+        assert_eq!(Vec::from_iter(valid.external_volumes()), ["kept"]);
+        assert_eq!(valid.file_error, None);
+        assert!(find("imgae").file_error.is_some_and(|error| error.message.contains("imgae")));
+    }
 }

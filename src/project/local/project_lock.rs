@@ -39,6 +39,7 @@ impl ProjectLock {
             loop {
                 match Self::try_take(&directory) {
                     Ok(Some(lock)) => return Some(lock),
+                    // Another command has the lock.
                     Ok(None) => {}
                     // The other command has removed the directory meanwhile.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < SILENT_ATTEMPTS => {}
@@ -60,7 +61,7 @@ impl ProjectLock {
         })
     }
 
-    /// Takes the lock unless another command has it.
+    /// Takes the lock unless another command has it. A lock that cannot be used counts as taken.
     pub fn take_if_free(project: &Project) -> Option<Self> {
         Self::try_take(&project_state::own_directory(project).ok()?).ok().flatten()
     }
@@ -75,7 +76,10 @@ impl ProjectLock {
             Err(TryLockError::Error(error)) => return Err(error),
         }
         // The last holder removes the file before it releases the lock. That file keeps no other command out.
-        Ok(is_at(&file, &path).then(|| Self { directory: directory.to_owned(), _file: file }))
+        if !is_at(&file, &path) {
+            return Ok(None);
+        }
+        Ok(Some(Self { directory: directory.to_owned(), _file: file }))
     }
 }
 

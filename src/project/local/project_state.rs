@@ -40,6 +40,17 @@ const PROJECT_FILE: &str = "project.json";
 const DEPLOYED_FILE: &str = "deployed.json";
 /// Beginning of the names of directories with generated files.
 const FILES: &str = "files";
+/// Name of the lock file in the directory of a project, and in each directory with generated files.
+pub(crate) const LOCK_FILE: &str = "lock";
+
+/// What [`ProjectState::remove`] does with the secrets and configs that mesita wrote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GeneratedFilesPolicy {
+    /// They stay, because containers still mount them.
+    Keep,
+    /// They go, unless a running command holds them.
+    Remove,
+}
 
 /// Where the files of a project are. They may not exist.
 #[derive(Debug)]
@@ -143,23 +154,22 @@ impl ProjectState {
     }
 
     /// Removes the data directory and the records. The caller must hold the lock, and the cluster must have ended.
-    /// Generated files stay if `keeps_files` is set, or while a command holds them.
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub fn remove(&self, keeps_files: bool) -> Result<()> {
+    pub fn remove(&self, generated: GeneratedFilesPolicy) -> Result<()> {
         let own = own_directory(&self.project)?;
-        let mut paths: Vec<PathBuf> = entries(&self.directory).collect();
+        let mut paths = entries(&self.directory);
         // The record goes last: after a failure, the next `down` still finds the rest.
         paths.sort_by_key(|path| path.ends_with(PROJECT_FILE));
         for path in paths.into_iter().filter(|path| *path != own.join(LOCK_FILE)) {
             let has_files =
                 path.file_name().is_some_and(|name| name.as_bytes().starts_with(FILES.as_bytes()));
-            let held = File::open(path.join(LOCK_FILE)).ok().filter(|_| has_files);
-            if has_files && (keeps_files || held.as_ref().is_some_and(|lock| lock.try_lock().is_err())) {
-                continue;
+            if !has_files {
+                remove(&path)?;
+            } else if generated == GeneratedFilesPolicy::Remove {
+                remove_unless_held(&path)?;
             }
-            remove(&path)?;
         }
         // The directory stays while it has the lock or files.
         let _ = fs::remove_dir(&self.directory);
@@ -193,7 +203,10 @@ impl DeploymentRecord {
     /// # Errors
     /// The file cannot be removed.
     pub fn remove(project: &Project) -> Result<()> {
-        Self::of(project).map_or(Ok(()), |_| remove(&own_directory(project)?.join(DEPLOYED_FILE)))
+        if Self::of(project).is_none() {
+            return Ok(());
+        }
+        remove(&own_directory(project)?.join(DEPLOYED_FILE))
     }
 }
 
@@ -229,19 +242,29 @@ fn projects_directory() -> Result<PathBuf> {
     Ok(state_directory()?.join("projects"))
 }
 
-fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+/// The paths in a directory. Most users have none before their first `up`.
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let listed: io::Result<Vec<PathBuf>> =
+        fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    listed.unwrap_or_else(|error| {
+        if directory.is_dir() && error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!("{} cannot be listed: {error}", directory.display());
+        }
+        Vec::new()
+    })
 }
 
 /// The directories of projects that have this file, in the order of their names, with its content.
 fn records<T: DeserializeOwned>(root: &Path, file: &str) -> impl Iterator<Item = (PathBuf, T)> {
-    let mut directories: Vec<PathBuf> = entries(root).collect();
+    let mut directories = entries(root);
     directories.sort();
     directories
         .into_iter()
         .filter_map(move |directory| read(&directory.join(file)).map(|record| (directory, record)))
 }
 
+/// Reads a record. A damaged one counts as absent, so that it blocks no command: the directory of a project also follows from its
+/// name, and the next start writes the record again.
 fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
@@ -252,6 +275,16 @@ fn write(directory: &Path, name: &str, record: &impl Serialize) -> Result<()> {
         write_owned(directory, name, &text)
     });
     written.map_err(|error| unusable(directory, &error))
+}
+
+/// Removes a directory with generated files, unless a command has locked it.
+fn remove_unless_held(directory: &Path) -> Result<()> {
+    // The lock lasts until the removal has ended. Without a lock file, no command holds the directory.
+    let lock = File::open(directory.join(LOCK_FILE));
+    if lock.as_ref().is_ok_and(|lock| lock.try_lock().is_err()) {
+        return Ok(());
+    }
+    remove(directory)
 }
 
 fn remove(path: &Path) -> Result<()> {
@@ -276,7 +309,7 @@ pub fn is_at(file: &File, path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| file.metadata().is_ok_and(|own| own.ino() == found.ino()))
 }
 
-/// The last lines of a log file, from the byte `begin` on.
+/// The last lines of a log file, from the byte `begin` on. Empty if it cannot be read: the caller's error names the file.
 pub fn last_lines(path: &Path, begin: u64, count: usize) -> String {
     let bytes = fs::read(path).unwrap_or_default();
     let begin = usize::try_from(begin).unwrap_or(usize::MAX).min(bytes.len());
@@ -284,9 +317,6 @@ pub fn last_lines(path: &Path, begin: u64, count: usize) -> String {
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(count)..].join("\n")
 }
-
-/// Name of the locked file.
-pub(crate) const LOCK_FILE: &str = "lock";
 
 #[cfg(test)]
 mod tests {
@@ -309,7 +339,8 @@ mod tests {
     #[test]
     fn two_folders_share_the_data_of_a_project_but_not_its_secrets() {
         let root = tempfile::tempdir().expect("a directory");
-        let (one, two) = (find(root.path(), "/a/shop"), find(root.path(), "/b/shop"));
+        let one = find(root.path(), "/a/shop");
+        let two = find(root.path(), "/b/shop");
         assert_eq!(one.data_dir(), two.data_dir());
         assert_ne!(one.files(), two.files());
     }

@@ -1,7 +1,7 @@
 //! Starts the process of a project's cluster in the background. `cli::own_cluster::background` is what that process does.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use mesita_client::local::clusters::{self, RunningCluster};
@@ -17,15 +17,34 @@ const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Number of lines of its log that are shown if a cluster does not start.
 const SHOWN_LOG_LINES: usize = 10;
 
+/// What a new cluster does if it has no services when its command releases the project's lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhenUnused {
+    /// It ends by itself.
+    End,
+    /// It runs until `mesita down`.
+    KeepRunning,
+}
+
+/// Why the process of a cluster did not become ready.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error("its process ended with {0}")]
+    Exited(ExitStatus),
+    #[error("it was not ready after {} s", .0.as_secs())]
+    TimedOut(Duration),
+    #[error(transparent)]
+    Wait(#[from] std::io::Error),
+}
+
 /// Starts a cluster for the project in a process of its own, and waits until it is ready. If an earlier one was killed,
-/// or the machine was restarted, the new one continues with its data. The caller must hold the project's lock. If
-/// `ends_if_unused`, the cluster ends unless it has services when the caller releases that lock.
+/// or the machine was restarted, the new one continues with its data. The caller must hold the project's lock.
 ///
 /// # Errors
 /// The process cannot be started, ends, or is not ready in time.
 pub async fn start_cluster(
     state: &ProjectState,
-    ends_if_unused: bool,
+    when_unused: WhenUnused,
     timeout: Duration,
 ) -> Result<RunningCluster> {
     let project = &state.project;
@@ -34,10 +53,13 @@ pub async fn start_cluster(
         |problem: std::io::Error| ClientError::new(format!("the cluster cannot be started: {problem}"));
     let log = private_options().create(true).append(true).open(state.log()).map_err(failed)?;
     let log_begin = log.metadata().map_err(failed)?.len();
-    let child = Command::new(own_program()?)
-        .arg("dev")
-        .arg(format!("--background={}", project.name.as_deref().unwrap_or_default()))
-        .args(ends_if_unused.then_some("--end-if-unused"))
+    let mut command = Command::new(own_program()?);
+    // The empty name stands for Marathon definitions without a compose project.
+    command.arg("dev").arg(format!("--background={}", project.name.as_deref().unwrap_or_default()));
+    if when_unused == WhenUnused::End {
+        command.arg("--end-if-unused");
+    }
+    let child = command
         .arg("--data-dir")
         .arg(state.data_dir())
         .current_dir(if project.folder.is_dir() { &project.folder } else { Path::new("/") })
@@ -46,16 +68,16 @@ pub async fn start_cluster(
         .stderr(log)
         .spawn()
         .map_err(failed)?;
-    let mut starting = StartingProcess(Some(child));
+    let mut starting = StartingProcess { child, ends_on_drop: true };
     let ready = tokio::time::timeout(timeout, starting.wait_until_ready()).await;
     let problem = match ready {
         Ok(Ok(cluster)) => {
             state.record_start()?;
-            starting.0 = None;
+            starting.ends_on_drop = false;
             return Ok(cluster);
         }
         Ok(Err(problem)) => problem,
-        Err(_) => format!("it was not ready after {} s", timeout.as_secs()),
+        Err(_) => StartError::TimedOut(timeout),
     };
     let log = last_lines(&state.log(), log_begin, SHOWN_LOG_LINES);
     Err(ClientError::new(format!("the cluster of {} did not start: {problem}\n{log}", project.title()))
@@ -72,32 +94,36 @@ pub fn own_program() -> Result<PathBuf> {
 }
 
 /// The process of a cluster that is not ready yet. Dropping this value asks the process to end.
-struct StartingProcess(Option<Child>);
+struct StartingProcess {
+    child: Child,
+    /// False once the cluster is ready, or its process has ended.
+    ends_on_drop: bool,
+}
 
 impl StartingProcess {
     /// Waits until the cluster has announced itself. The error says how the process ended before that.
-    async fn wait_until_ready(&mut self) -> Result<RunningCluster, String> {
-        let Some(child) = &mut self.0 else { return Err("there is no process".to_owned()) };
-        let pid = i32::try_from(child.id()).unwrap_or_default();
+    async fn wait_until_ready(&mut self) -> Result<RunningCluster, StartError> {
+        let pid = i64::from(self.child.id());
         loop {
-            if let Some(cluster) = clusters::list().into_iter().find(|cluster| cluster.process.pid == pid) {
+            if let Some(cluster) =
+                clusters::list().into_iter().find(|cluster| i64::from(cluster.process.pid) == pid)
+            {
                 return Ok(cluster);
             }
-            match child.try_wait() {
-                Ok(None) => tokio::time::sleep(START_POLL_INTERVAL).await,
-                Ok(Some(status)) => {
-                    self.0 = None;
-                    return Err(format!("its process ended with {status}"));
-                }
-                Err(error) => return Err(error.to_string()),
+            if let Some(status) = self.child.try_wait()? {
+                self.ends_on_drop = false;
+                return Err(StartError::Exited(status));
             }
+            tokio::time::sleep(START_POLL_INTERVAL).await;
         }
     }
 }
 
 impl Drop for StartingProcess {
     fn drop(&mut self) {
-        if let Some(pid) = self.0.as_ref().and_then(|child| i32::try_from(child.id()).ok()) {
+        if self.ends_on_drop
+            && let Ok(pid) = i32::try_from(self.child.id())
+        {
             processes::signal(pid, Signal::SIGTERM);
         }
     }

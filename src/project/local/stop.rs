@@ -15,18 +15,32 @@ const CLUSTER_KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two signals, so that the process notices both.
 const SIGNAL_PAUSE: Duration = Duration::from_millis(200);
 
-/// Ends the process of a cluster. Unless the caller `is_patient`, tasks that still run are killed at once.
+/// What happens to the tasks that still run when their cluster ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    /// They get time to stop.
+    Graceful,
+    /// They are killed at once.
+    Immediate,
+}
+
+/// Ends the process of a cluster.
 ///
 /// # Errors
 /// The process does not end.
-pub async fn end_process(cluster: &RunningCluster, is_patient: bool) -> Result<()> {
+pub async fn end_process(cluster: &RunningCluster, shutdown: Shutdown) -> Result<()> {
+    let first_timeout = match shutdown {
+        Shutdown::Graceful => CLUSTER_STOP_TIMEOUT,
+        Shutdown::Immediate => SIGNAL_PAUSE,
+    };
     // The first signal stops the cluster. The second one also kills the tasks that still run.
-    for (signal, patience) in [
-        (Signal::SIGTERM, if is_patient { CLUSTER_STOP_TIMEOUT } else { SIGNAL_PAUSE }),
+    for (signal, timeout) in [
+        (Signal::SIGTERM, first_timeout),
         (Signal::SIGTERM, CLUSTER_KILL_TIMEOUT),
         (Signal::SIGKILL, CLUSTER_KILL_TIMEOUT),
     ] {
-        if !cluster.process.signal(signal) || cluster.has_ended(patience).await {
+        // `signal` returns false if the process is gone.
+        if !cluster.process.signal(signal) || cluster.has_ended(timeout).await {
             return Ok(());
         }
     }

@@ -18,8 +18,8 @@ use mesita_compose::reader::{self, Loaded};
 
 use super::existing::{ExistingProject, finder};
 use super::follow::{self, Follower};
-use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
-use super::unowned::Unowned;
+use super::steps::{CREATE, KnownContainer, REMOVE, STOP, Steps};
+use super::unowned::UnownedContainers;
 use super::{Event, Session, prerequisites, resources};
 use crate::cluster_finder::FoundCluster;
 use crate::containers::{
@@ -27,7 +27,7 @@ use crate::containers::{
 };
 use crate::generated_files::GeneratedFiles;
 use crate::local::project_lock::ProjectLock;
-use crate::release::{self, ReleaseOptions};
+use crate::release::{self, OwnResources, ReleaseOptions};
 use crate::selection::{check_container_names, select};
 use crate::sources::Definitions;
 use crate::workload::Workload;
@@ -56,7 +56,7 @@ pub struct PreparedApply<'a> {
     options: ApplyOptions,
     /// The files. Only the selected services are enabled.
     pub loaded: Loaded,
-    /// The way to the project's containers on this engine.
+    /// The client for the project's containers on this engine.
     pub engine: ProjectContainers,
     project: Project,
     graph: ServiceGraph,
@@ -74,7 +74,8 @@ pub struct PreparedApply<'a> {
 pub struct Connection {
     /// `None` if no cluster runs and the request needs none: in a dry run, or without services.
     found: Option<FoundCluster>,
-    members: Vec<Member>,
+    /// The containers of the project on all machines.
+    known_containers: Vec<KnownContainer>,
     /// The networks and volumes of this engine. `None` for a cluster on other machines.
     present: Option<Resources>,
 }
@@ -122,9 +123,10 @@ impl<'a> PreparedApply<'a> {
         if target.is_none_or(cluster_search::uses_this_engine) {
             Box::pin(replace_volumes(session, &engine, &loaded.project, options.replaces_volumes)).await?;
         }
-        let unchecked = match options.release.goal == Goal::Created || session.is_dry_run {
-            true => None,
-            false => Box::pin(prerequisites::without_unchecked(&mut loaded, session.reporter)).await?,
+        let unchecked = if options.release.goal == Goal::Created || session.is_dry_run {
+            None
+        } else {
+            Box::pin(prerequisites::without_unchecked(&mut loaded, session.reporter)).await?
         };
         options.release.acts_as_compose = true;
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
@@ -157,7 +159,8 @@ impl<'a> PreparedApply<'a> {
     /// # Errors
     /// The engine does not answer, or no cluster can be had.
     pub async fn connect(&self) -> Result<(Connection, Option<ProjectLock>)> {
-        let (session, graph) = (self.session, &self.graph);
+        let session = self.session;
+        let graph = &self.graph;
         let lock = finder(session, &self.project, &[]).lock().await?;
         let (containers, present) = tokio::try_join!(self.engine.list(), self.engine.resources())?;
         let found = Box::pin(self.cluster(&containers)).await?;
@@ -169,14 +172,19 @@ impl<'a> PreparedApply<'a> {
             None => None,
         };
         let is_shared = found.as_ref().is_some_and(|found| found.cluster.own.is_none());
-        let members = Member::list(&containers, status.as_ref().filter(|_| is_shared));
-        let unowned = containers.iter().filter(|one| !one.is_owned_by(status.as_ref())).collect();
-        self.handle_orphans(&members, Unowned { session, engine: &self.engine, graph, containers: unowned })
-            .await?;
+        let known_containers =
+            KnownContainer::list(&containers, if is_shared { status.as_ref() } else { None });
+        let unowned = containers.iter().filter(|container| !container.is_owned_by(status.as_ref())).collect();
+        self.handle_orphans(
+            &known_containers,
+            UnownedContainers { session, engine: &self.engine, graph, containers: unowned },
+        )
+        .await?;
         if session.has_all_resources {
             resources::create_unused(session, &self.engine, &self.loaded.project, &present).await?;
         }
-        Ok((Connection { found, members, present: Some(present).filter(|_| is_here) }, lock))
+        let present = if is_here { Some(present) } else { None };
+        Ok((Connection { found, known_containers, present }, lock))
     }
 
     /// Sends the request, and releases the lock. The result reports the progress until the release has reached its goal.
@@ -191,7 +199,7 @@ impl<'a> PreparedApply<'a> {
         let Some(client) = connection.client() else {
             let services = self.loaded.project.services.keys();
             let actions = services.map(|name| (name.clone(), ServiceAction::Create)).collect();
-            follow::report(self.session, self.steps(&actions, connection).finish(None));
+            follow::report(self.session, self.steps(&actions, connection).finish());
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
         let mut apply = self.apply.clone();
@@ -243,14 +251,17 @@ impl<'a> PreparedApply<'a> {
             && let Some(status) = client.status().await?
         {
             let failures = prerequisites::optional_failures(&self.loaded.project, &status);
-            failures.iter().for_each(|text| self.session.reporter.warning(text));
+            for text in &failures {
+                self.session.reporter.warning(text);
+            }
         }
         Ok(())
     }
 
     /// The cluster for the request. `None` if there is none and nothing would need one.
     async fn cluster(&self, containers: &[ServiceContainer]) -> Result<Option<FoundCluster>> {
-        let (session, finder) = (self.session, finder(self.session, &self.project, containers));
+        let session = self.session;
+        let finder = finder(session, &self.project, containers);
         if session.is_dry_run || self.apply.services.is_empty() {
             return finder.running().await;
         }
@@ -260,20 +271,27 @@ impl<'a> PreparedApply<'a> {
         }
         let found = Box::pin(finder.find_or_start(&self.apps)).await?;
         Box::pin(start::take_over(&found.cluster, &definitions, session.cluster, session.reporter)).await?;
-        self.files.iter().try_for_each(|files| files.keep_for(&found.cluster.target))?;
+        if let Some(files) = &self.files {
+            files.keep_for(&found.cluster.target)?;
+        }
         Ok(Some(found))
     }
 
-    /// Warns of orphans, or removes those among the containers that the cluster does not own.
-    async fn handle_orphans(&self, members: &[Member], mut unowned: Unowned<'_>) -> Result<()> {
+    /// Warns of orphans: containers of services that the files no longer have, and ended one-off containers. With
+    /// `--remove-orphans`, removes those that the cluster does not own instead; the release removes the others.
+    async fn handle_orphans(
+        &self,
+        known_containers: &[KnownContainer],
+        mut unowned: UnownedContainers<'_>,
+    ) -> Result<()> {
         let files = &self.loaded.project;
         // The release itself removes the replicas that an enabled service no longer has.
         let is_defined =
             |service: &String| files.enables(service) || files.disabled_services.contains_key(service);
-        let orphans = members
-            .iter()
-            .filter(|one| if one.is_one_off { !one.is_running } else { !is_defined(&one.service) });
-        let names: Vec<&str> = orphans.map(|member| member.name.as_str()).collect();
+        let orphans = known_containers.iter().filter(|container| {
+            if container.is_one_off { !container.is_running } else { !is_defined(&container.service) }
+        });
+        let names: Vec<&str> = orphans.map(|container| container.name.as_str()).collect();
         if self.options.release.removes_orphans {
             unowned.containers.retain(|container| names.contains(&container.name.as_str()));
             let stop = ContainerChange::Stop(self.apply.stop_timeout_seconds);
@@ -290,10 +308,13 @@ impl<'a> PreparedApply<'a> {
 
     /// The progress lines that follow from what the cluster does.
     fn steps(&self, actions: &BTreeMap<String, ServiceAction>, connection: &Connection) -> Steps {
-        let (graph, before, present) = (&self.graph, &connection.members, connection.present.as_ref());
-        let (files, mut steps) = (&self.loaded.project, Steps::default());
-        let (networks, volumes) =
-            release::resources_of(files, files.services.values().filter(|one| one.replicas > 0));
+        let graph = &self.graph;
+        let before = &connection.known_containers;
+        let present = connection.present.as_ref();
+        let files = &self.loaded.project;
+        let mut steps = Steps::default();
+        let OwnResources { networks, volumes } =
+            release::resources_of(files, files.services.values().filter(|service| service.replicas > 0));
         let networks = networks.into_keys().map(|name| (ResourceKind::Network, name));
         for resource in networks.chain(volumes.into_keys().map(|name| (ResourceKind::Volume, name))) {
             if present.is_some_and(|present| !present.contains_key(&resource)) {
@@ -302,14 +323,21 @@ impl<'a> PreparedApply<'a> {
         }
         let starts = self.apply.goal != Goal::Created;
         for name in graph.layers(actions.keys().cloned().collect()).into_iter().flatten() {
-            if self.apply.services.iter().flat_map(|one| &one.one_off).any(|one_off| one_off.name == name) {
+            if self
+                .apply
+                .services
+                .iter()
+                .flat_map(|service| &service.one_off)
+                .any(|one_off| one_off.name == name)
+            {
                 steps.add(&name, &name, &CREATE);
                 continue;
             }
-            let definition = self.apply.services.iter().find(|one| release::service_name(one) == name);
-            let identity = definition.map(|one| one.identity.clone()).unwrap_or_default();
-            let (kept, service) =
-                (KeptContainer { identity, ..KeptContainer::default() }, files.services.get(&name));
+            let definition =
+                self.apply.services.iter().find(|service| release::service_name(service) == name);
+            let identity = definition.map(|service| service.identity.clone()).unwrap_or_default();
+            let kept = KeptContainer { identity, ..KeptContainer::default() };
+            let service = files.services.get(&name);
             let given = service.and_then(|service| service.container_name.as_deref());
             let numbers = 1..=service.map_or(0, |service| service.replicas);
             let names: Vec<String> =
@@ -349,7 +377,7 @@ async fn replace_volumes(
         return Ok(());
     }
     let mut volumes = BTreeSet::new();
-    for (name, key) in release::resources_of(files, files.services.values()).1 {
+    for (name, key) in release::resources_of(files, files.services.values()).volumes {
         let question =
             format!("The volume {name} was created with other settings. Replace it, and lose its data?");
         if engine.has_outdated_volume(&files.volumes[&key]).await?
@@ -361,10 +389,9 @@ async fn replace_volumes(
     if volumes.is_empty() {
         return Ok(());
     }
-    let users = files
-        .services
-        .iter()
-        .filter(|(_, one)| release::resources_of(files, [*one]).1.keys().any(|name| volumes.contains(name)));
+    let users = files.services.iter().filter(|(_, service)| {
+        release::resources_of(files, [*service]).volumes.keys().any(|name| volumes.contains(name))
+    });
     let services: BTreeSet<String> = users.map(|(name, _)| name.clone()).collect();
     let existing = ExistingProject::find(session, files.name.clone(), Some(files.clone())).await?;
     let removal = Removal { services: Some(services.clone()), ..Removal::default() };

@@ -1,4 +1,7 @@
 //! A project as it exists now: its containers, its cluster, and what its files say if there are any.
+//!
+//! Each operation sends one request for the containers that a running cluster owns. It changes the *unowned* ones, such as those of
+//! Docker Compose, through the engine.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,14 +16,14 @@ use mesita_node::DirectoryUse;
 
 use super::Session;
 use super::follow::Follower;
-use super::steps::{Member, RESTART, START, STOP};
-use super::unowned::Unowned;
+use super::steps::{KnownContainer, RESTART, START, STOP};
+use super::unowned::UnownedContainers;
 use crate::cluster_finder::{ClusterFinder, FoundCluster};
 use crate::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
 use crate::local::project_lock::ProjectLock;
 use crate::{cluster_search, leftovers};
 
-/// The subject of a command that needs no files.
+/// The project of a command that also works without compose files, such as `stop`.
 pub struct ExistingProject<'a> {
     pub(super) session: Session<'a>,
     pub(super) project: Project,
@@ -32,7 +35,7 @@ pub struct ExistingProject<'a> {
     /// The containers on this engine. Empty if the user names a cluster that does not use it.
     pub(super) containers: Vec<ServiceContainer>,
     /// All containers, also those on other machines.
-    pub(super) members: Vec<Member>,
+    pub(super) known_containers: Vec<KnownContainer>,
     pub(super) found: Option<FoundCluster>,
     /// `None` if no cluster has the project.
     pub(super) status: Option<ProjectStatus>,
@@ -46,15 +49,16 @@ impl<'a> ExistingProject<'a> {
     /// # Errors
     /// The engine or the project's cluster does not answer, or its containers belong to another cluster.
     pub async fn find(session: Session<'a>, name: String, files: Option<reader::Project>) -> Result<Self> {
-        Self::of(session, name, files, false).await
+        let mut existing = Self::find_and_lock(session, name, files).await?;
+        existing.lock = None;
+        Ok(existing)
     }
 
-    /// The result has the lock if it `keeps_lock`.
-    pub(super) async fn of(
+    /// Like [`ExistingProject::find`], but the result keeps the project's lock.
+    pub(super) async fn find_and_lock(
         session: Session<'a>,
         name: String,
         files: Option<reader::Project>,
-        keeps_lock: bool,
     ) -> Result<Self> {
         let engine = ProjectContainers::connect(&name).await?;
         let project = match &files {
@@ -68,13 +72,17 @@ impl<'a> ExistingProject<'a> {
             if session.is_dry_run { finder.running().await? } else { Box::pin(finder.find()).await? };
         let status = match &found {
             Some(found) => found.client.status().await?,
-            None => check_owners(&containers).await.map(|()| None)?,
+            None => {
+                check_owners(&containers).await?;
+                None
+            }
         };
         if found.as_ref().is_some_and(|found| !cluster_search::uses_this_engine(&found.cluster.target)) {
             containers.clear();
         }
         let is_shared = found.as_ref().is_some_and(|found| found.cluster.own.is_none());
-        let members = Member::list(&containers, status.as_ref().filter(|_| is_shared));
+        let known_containers =
+            KnownContainer::list(&containers, if is_shared { status.as_ref() } else { None });
         let existing = graph_without_files(&containers, status.as_ref());
         let (graph, replicas) = match &files {
             Some(files) => with_added_replicas(files, &existing.services()),
@@ -83,7 +91,6 @@ impl<'a> ExistingProject<'a> {
                 (existing, replicas)
             }
         };
-        let lock = lock.filter(|_| keeps_lock);
         Ok(Self {
             session,
             project,
@@ -92,7 +99,7 @@ impl<'a> ExistingProject<'a> {
             replicas,
             engine,
             containers,
-            members,
+            known_containers,
             found,
             status,
             lock,
@@ -108,9 +115,19 @@ impl<'a> ExistingProject<'a> {
         }
     }
 
+    /// The first of the `named` services that neither the files nor the cluster nor a container knows.
+    pub fn unknown_service(&self, named: &[String]) -> Option<String> {
+        unknown_service(self.selected(named), &self.graph, &self.known_containers)
+    }
+
     /// The containers of these services, without those of one-off tasks.
-    pub(super) fn members_of(&self, services: &BTreeSet<String>) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| !member.is_one_off && services.contains(&member.service))
+    pub(super) fn known_containers_of(
+        &self,
+        services: &BTreeSet<String>,
+    ) -> impl Iterator<Item = &KnownContainer> {
+        self.known_containers
+            .iter()
+            .filter(|container| !container.is_one_off && services.contains(&container.service))
     }
 
     /// Whether the cluster decides what happens to a container.
@@ -119,33 +136,39 @@ impl<'a> ExistingProject<'a> {
     }
 
     /// Some of the containers, for changes through the engine.
-    pub(super) fn through_engine(&self, is_meant: impl Fn(&ServiceContainer) -> bool) -> Unowned<'_> {
+    pub(super) fn through_engine(
+        &self,
+        is_meant: impl Fn(&ServiceContainer) -> bool,
+    ) -> UnownedContainers<'_> {
         let containers = self.containers.iter().filter(|container| is_meant(container)).collect();
-        Unowned { session: self.session, engine: &self.engine, graph: &self.graph, containers }
+        UnownedContainers { session: self.session, engine: &self.engine, graph: &self.graph, containers }
     }
 
     /// The containers of these services that the cluster does not own, without those of one-off tasks.
-    pub(super) fn unowned(&self, services: &BTreeSet<String>) -> Unowned<'_> {
-        self.through_engine(|one| !one.is_one_off && services.contains(&one.service) && !self.is_owned(one))
+    pub(super) fn unowned(&self, services: &BTreeSet<String>) -> UnownedContainers<'_> {
+        self.through_engine(|container| {
+            !container.is_one_off && services.contains(&container.service) && !self.is_owned(container)
+        })
     }
 
     /// Sends a change to the cluster. `None` if no cluster has the project.
     async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>> {
-        let Some(found) = self.found.as_ref().filter(|_| self.status.is_some()) else { return Ok(None) };
+        let (Some(found), Some(_)) = (&self.found, &self.status) else { return Ok(None) };
         Follower::send(self.session, &found.client, &self.engine, &self.graph, change).await.map(Some)
     }
 
-    /// Expects steps of the cluster's containers that the receipt concerns.
-    fn expect(
+    /// Tells the follower which progress lines to await for each container that the cluster is going to change.
+    fn expect_steps(
         &self,
         follower: &mut Follower<'_>,
-        steps: impl Fn(ServiceAction, &Member) -> Vec<&'static str>,
+        steps: impl Fn(ServiceAction, &KnownContainer) -> Vec<&'static str>,
     ) {
-        for member in &self.members {
-            let is_foreign = self.containers.iter().any(|one| one.name == member.name && !self.is_owned(one));
-            let key = if member.is_one_off { &member.name } else { &member.service };
-            if let Some(action) = follower.receipt.actions.get(key).filter(|_| !is_foreign) {
-                follower.steps.add(&member.name, &member.service, &steps(*action, member));
+        for container in &self.known_containers {
+            let is_foreign =
+                self.containers.iter().any(|local| local.name == container.name && !self.is_owned(local));
+            let key = if container.is_one_off { &container.name } else { &container.service };
+            if !is_foreign && let Some(action) = follower.receipt.actions.get(key) {
+                follower.steps.add(&container.name, &container.service, &steps(*action, container));
             }
         }
     }
@@ -154,17 +177,17 @@ impl<'a> ExistingProject<'a> {
     pub(super) async fn carry_out(
         &self,
         change: &ProjectChange,
-        steps: impl Fn(&Member) -> Vec<&'static str>,
+        steps: impl Fn(&KnownContainer) -> Vec<&'static str>,
     ) -> Result<()> {
         let Some(mut follower) = self.send(change).await? else { return Ok(()) };
-        self.expect(&mut follower, |_, member| steps(member));
+        self.expect_steps(&mut follower, |_, container| steps(container));
         let verdict = follower.verdict().await?;
         follower.conclude(verdict, false).await
     }
 
     /// Why there is nothing to start, in Compose's words.
     pub fn nothing_to_start(&self, services: &BTreeSet<String>) -> Option<String> {
-        let is_empty = self.members.iter().all(|member| member.is_one_off)
+        let is_empty = self.known_containers.iter().all(|container| container.is_one_off)
             && self.status.iter().all(|status| status.removed.is_empty());
         match &self.files {
             None if is_empty => Some(format!("no container found for project {:?}", self.project.title())),
@@ -172,10 +195,11 @@ impl<'a> ExistingProject<'a> {
                 .difference(&self.graph.services())
                 .next()
                 .map(|name| format!("no such service: {name}")),
+            Some(_) if !is_empty => None,
             Some(files) => {
                 let needs_container =
-                    |name: &&String| files.services.get(*name).is_some_and(|one| one.replicas > 0);
-                let service = services.iter().find(needs_container).filter(|_| is_empty)?;
+                    |name: &&String| files.services.get(*name).is_some_and(|service| service.replicas > 0);
+                let service = services.iter().find(needs_container)?;
                 Some(format!("service {service:?} has no container to start"))
             }
         }
@@ -218,17 +242,21 @@ impl<'a> ExistingProject<'a> {
             _ => (ProjectChange::Start(selection(None)), START),
         };
         let Some(mut follower) = self.send(&change).await? else { return Ok(()) };
-        self.expect(&mut follower, |action, member| {
-            if action == ServiceAction::Keep || member.is_running && steps == START {
+        self.expect_steps(&mut follower, |action, container| {
+            if action == ServiceAction::Keep || (container.is_running && steps == START) {
                 Vec::new()
             } else {
                 steps.to_vec()
             }
         });
+        // The services that `mesita stop` has removed get new containers.
         for (service, scale) in self.status.iter().flat_map(|status| &status.removed) {
+            if !follower.receipt.actions.contains_key(service) {
+                continue;
+            }
             let defined = self.files.as_ref().and_then(|files| files.services.get(service));
             let given = defined.and_then(|defined| defined.container_name.as_deref());
-            for number in (1..=*scale).filter(|_| follower.receipt.actions.contains_key(service)) {
+            for number in 1..=*scale {
                 let name = KeptContainer::default().name(&self.engine.project, service, given, number);
                 follower.steps.add(&name, service, &steps);
             }
@@ -237,6 +265,16 @@ impl<'a> ExistingProject<'a> {
         let verdict = follower.verdict().await?;
         follower.conclude(verdict, awaits_all).await
     }
+}
+
+fn unknown_service(
+    selected: BTreeSet<String>,
+    graph: &ServiceGraph,
+    containers: &[KnownContainer],
+) -> Option<String> {
+    let mut known = graph.services();
+    known.extend(containers.iter().map(|container| container.service.clone()));
+    selected.into_iter().find(|name| !known.contains(name))
 }
 
 /// The search for the cluster of a project.
@@ -254,18 +292,25 @@ pub(super) fn finder<'a>(
     }
 }
 
+/// The services that have a container here, or that the cluster knows.
 fn graph_without_files(containers: &[ServiceContainer], status: Option<&ProjectStatus>) -> ServiceGraph {
     let mut graph = ServiceGraph::of_containers(containers);
     let services = status.iter().flat_map(|status| &status.services);
-    services.filter(|(_, service)| !service.is_one_off).for_each(|(name, _)| graph.add(name));
-    status.iter().flat_map(|status| status.removed.keys()).for_each(|name| graph.add(name));
+    for (name, _) in services.filter(|(_, service)| !service.is_one_off) {
+        graph.add(name);
+    }
+    for name in status.iter().flat_map(|status| status.removed.keys()) {
+        graph.add(name);
+    }
     graph
 }
 
 /// The services of the files and their replicas, with those among the `existing` ones that `scale` has added.
 fn with_added_replicas(files: &reader::Project, existing: &BTreeSet<String>) -> (ServiceGraph, ReplicaSets) {
     let mut graph = ServiceGraph::of_project(files);
-    existing.iter().filter(|name| files.enables(name)).for_each(|name| graph.add(name));
+    for name in existing.iter().filter(|name| files.enables(name)) {
+        graph.add(name);
+    }
     (graph, ReplicaSets::of_files_and_names(files, existing.iter().map(String::as_str)))
 }
 
@@ -297,4 +342,25 @@ async fn check_owners(containers: &[ServiceContainer]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_service_is_found_among_known_ones() {
+        let mut graph = ServiceGraph::default();
+        graph.add("web");
+        let one_off = [KnownContainer {
+            name: "shop-job-run-1".to_owned(),
+            service: "job".to_owned(),
+            number: 1,
+            is_running: true,
+            is_one_off: true,
+        }];
+        let unknown = |names: [&str; 2]| unknown_service(names.map(str::to_owned).into(), &graph, &one_off);
+        assert_eq!(unknown(["web", "job"]), None);
+        assert_eq!(unknown(["web", "wbe"]).as_deref(), Some("wbe"));
+    }
 }

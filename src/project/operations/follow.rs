@@ -1,4 +1,7 @@
 //! Waits for the verdict on a release, and reports its progress meanwhile.
+//!
+//! A *release* is one change of a project in the cluster. Its *receipt* says what will happen to each service. [`Follower`] prints
+//! Compose's progress lines as the events of the Docker engine confirm them, and the rest when the release has succeeded.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -51,7 +54,9 @@ impl<'a> Follower<'a> {
         let since = engine_time();
         let receipt =
             if session.is_dry_run { client.dry_run(change).await? } else { client.change(change).await? };
-        receipt.warnings.iter().for_each(|warning| session.reporter.warning(warning));
+        for warning in &receipt.warnings {
+            session.reporter.warning(warning);
+        }
         Ok(Self { session, client, engine, graph, since, receipt, steps: Steps::default() })
     }
 
@@ -61,7 +66,9 @@ impl<'a> Follower<'a> {
             return Ok(Verdict::Succeeded);
         }
         report(self.session, self.steps.begin());
-        let (client, session, engine) = (self.client, self.session, self.engine);
+        let client = self.client;
+        let session = self.session;
+        let engine = self.engine;
         let verdict = tokio::select! {
             verdict = client.verdict(self.receipt.release) => verdict?,
             never = explain_delays(client, session) => match never {},
@@ -92,17 +99,19 @@ impl<'a> Follower<'a> {
             Verdict::Failed(failure) => return Err(self.error(&failure)),
         }
         if asks_engine && !self.session.is_dry_run {
-            report(self.session, self.steps.finish(Some(&["Started"])));
-            let here: BTreeSet<String> = self.engine.list().await?.into_iter().map(|one| one.name).collect();
+            report(self.session, self.steps.advance_to("Started"));
+            let here: BTreeSet<String> =
+                self.engine.list().await?.into_iter().map(|container| container.name).collect();
             let mut names = self.steps.before("Healthy");
             names.retain(|name| here.contains(name));
             try_join_all(names.iter().map(|name| self.engine.await_condition(name, Condition::Healthy)))
                 .await?;
         }
-        report(self.session, self.steps.finish(None));
+        report(self.session, self.steps.finish());
         Ok(())
     }
 
+    /// Reports the container that is to blame for a failure, and returns the error of the command.
     fn error(&self, failure: &ReleaseFailure) -> ClientError {
         let containers = self.steps.containers_of(&failure.service);
         let container = failure.container.as_ref().or_else(|| containers.first());
@@ -162,6 +171,7 @@ pub fn described(failure: &ReleaseFailure, container: Option<&str>, must_complet
     ClientError::new(format!("{prefix}{problem}"))
 }
 
+/// The present time of this machine, in the engine's notation.
 fn engine_time() -> String {
     mesita_docker::engine::time_parameter(SystemClock::new().now().wall)
 }
@@ -187,13 +197,16 @@ async fn show_events(
             Some(EventMessageTypeEnum::NETWORK) => ResourceKind::Network,
             _ => ResourceKind::Volume,
         };
-        let actor = actor.unwrap_or_default();
+        let (Some(actor), Some(action)) = (actor, action) else { continue };
+        // The name of a volume is its id.
         let name = actor.attributes.and_then(|mut attributes| attributes.remove("name")).or(actor.id);
-        report(session, steps.observe(kind, &name.unwrap_or_default(), &action.unwrap_or_default()));
+        if let Some(name) = name {
+            report(session, steps.observe(kind, &name, &action));
+        }
     }
 }
 
-/// Says once for each reason why a service has not started after a while.
+/// Says once for each service why it has not started after a while.
 async fn explain_delays(client: &ProjectClient, session: Session<'_>) -> std::convert::Infallible {
     let mut told = BTreeSet::new();
     loop {
@@ -201,7 +214,9 @@ async fn explain_delays(client: &ProjectClient, session: Session<'_>) -> std::co
         // The request for the verdict reports a cluster that does not answer.
         let Ok(Some(status)) = client.status().await else { continue };
         for (name, service) in status.services.into_iter().filter(|(_, service)| service.will_start) {
-            if let Some(reason) = service.reasons.first().filter(|_| told.insert(name.clone())) {
+            if let Some(reason) = service.reasons.first()
+                && told.insert(name.clone())
+            {
                 session.observer.event(Event::Delayed(&name, reason));
             }
         }
@@ -215,7 +230,8 @@ mod tests {
     #[test]
     fn failures_have_the_phrases_that_scripts_match() {
         let text = |cause, is_dependency, must_complete| {
-            let (service, message) = ("db".to_owned(), "no such file".to_owned());
+            let service = "db".to_owned();
+            let message = "no such file".to_owned();
             let failure = ReleaseFailure { service, container: None, is_dependency, cause, message };
             described(&failure, Some("shop-db-1"), must_complete).message
         };

@@ -3,6 +3,9 @@
 //! [`PreparedApply`] turns the files into a request. The other operations act on what exists ([`ExistingProject`]): they send one
 //! request for the services of a cluster, and ask the engine for containers that no running cluster owns (`unowned`). `steps` says
 //! which events a receipt leads to, and `follow` reports each when it has become true, and turns the verdict into an error.
+//!
+//! Each request becomes a *release*. The cluster answers at once with a *receipt*, which says what will happen to each service, and
+//! later gives a *verdict* on the release.
 
 mod apply;
 mod existing;
@@ -58,7 +61,7 @@ pub trait Observer: Sync {
 /// What happens during an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event<'a> {
-    /// The named thing has reached a step, such as `Started`.
+    /// The named container, network, volume or image has reached a step, such as `Started`.
     Step(ResourceKind, &'a str, &'static str),
     /// The named thing stays, because a container uses it.
     StillInUse(ResourceKind, &'a str),

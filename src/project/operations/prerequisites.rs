@@ -20,7 +20,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Refuses a `start_interval` that would have no effect, as Docker Compose does.
 pub(super) fn check_start_intervals(project: &Project) -> Result<()> {
     let mut checks =
-        project.services.iter().filter_map(|(name, one)| Some((name, one.healthcheck.as_ref()?)));
+        project.services.iter().filter_map(|(name, service)| Some((name, service.healthcheck.as_ref()?)));
     match checks.find(|(_, check)| check.start_interval_ms.is_some() && check.start_period_ms.is_none()) {
         Some((name, _)) => Err(ClientError::new(format!(
             "{name}: healthcheck.start_interval requires healthcheck.start_period to be set"
@@ -33,7 +33,7 @@ pub(super) fn check_start_intervals(project: &Project) -> Result<()> {
 pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> Result<()> {
     let is_there = |name: &str| {
         files.services.contains_key(name)
-            || containers.iter().any(|one| !one.is_one_off && one.service == name)
+            || containers.iter().any(|container| !container.is_one_off && container.service == name)
     };
     for service in files.services.values() {
         let mut shared = Vec::new();
@@ -75,7 +75,7 @@ pub(super) async fn without_unchecked(
     let awaited =
         awaited.filter(|(_, dependency)| dependency.condition == Condition::Healthy).map(|(name, _)| name);
     let mut unchecked: BTreeSet<String> = awaited
-        .filter(|name| services.get(*name).is_some_and(|one| one.replicas > 0 && !has_test(one)))
+        .filter(|name| services.get(*name).is_some_and(|service| service.replicas > 0 && !has_test(service)))
         .cloned()
         .collect();
     if unchecked.is_empty() {
@@ -88,7 +88,8 @@ pub(super) async fn without_unchecked(
             unchecked.remove(name);
         }
     }
-    let (mut blocked, mut blamed) = (BTreeSet::new(), None);
+    let mut blocked = BTreeSet::new();
+    let mut blamed = None;
     for (name, service) in &mut loaded.project.services {
         for (other, dependency) in &mut service.depends_on {
             if dependency.condition != Condition::Healthy || !unchecked.contains(other) {
@@ -113,8 +114,10 @@ pub(super) async fn without_unchecked(
 
 /// The error for a dependency that has started, and that can never be healthy.
 pub(super) async fn unchecked_error(engine: &ProjectContainers, service: &str) -> ClientError {
+    // The command fails in any case. Without the list, its error names the service instead of the container.
     let containers = engine.list().await.unwrap_or_default();
-    let container = containers.into_iter().find(|one| !one.is_one_off && one.service == service);
+    let container =
+        containers.into_iter().find(|container| !container.is_one_off && container.service == service);
     let name = container.as_ref().map_or(service, |container| &container.name);
     let problem =
         match tokio::time::timeout(EXIT_TIMEOUT, engine.await_condition(name, Condition::Completed)).await {
@@ -130,7 +133,8 @@ pub(super) async fn unchecked_error(engine: &ProjectContainers, service: &str) -
 /// The optional dependencies that have a condition.
 pub(super) fn optional(files: &Project) -> Vec<(&String, Condition)> {
     let dependencies = files.services.values().flat_map(|service| &service.depends_on);
-    let optional = dependencies.filter(|(_, one)| one.is_optional && one.condition != Condition::Started);
+    let optional = dependencies
+        .filter(|(_, dependency)| dependency.is_optional && dependency.condition != Condition::Started);
     optional.map(|(name, dependency)| (name, dependency.condition)).collect()
 }
 
@@ -141,9 +145,10 @@ pub(super) fn optional_failures(files: &Project, status: &ProjectStatus) -> BTre
             (Condition::Completed, None | Some(0)) => None,
             (Condition::Completed, Some(code)) => Some(format!("didn't complete successfully: exit {code}")),
             (_, Some(code)) => Some(format!("failed to start: it exited ({code})")),
-            (_, None) => {
-                (task.is_healthy == Some(false)).then(|| "failed to start: it is unhealthy".to_owned())
+            (_, None) if task.is_healthy == Some(false) => {
+                Some("failed to start: it is unhealthy".to_owned())
             }
+            (_, None) => None,
         };
         Some(format!(
             "optional dependency {name:?} {}",

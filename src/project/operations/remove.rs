@@ -19,8 +19,9 @@ use super::steps::{REMOVE, STOP};
 use super::{Session, resources};
 use crate::containers::{ContainerChange, ResourceKind, ServiceContainer};
 use crate::local::project_lock::ProjectLock;
-use crate::local::project_state::{DeploymentRecord, ProjectState};
-use crate::local::stop::end_process;
+use crate::local::project_state::{DeploymentRecord, GeneratedFilesPolicy, ProjectState};
+use crate::local::stop::{Shutdown, end_process};
+use crate::release::OwnResources;
 use crate::selection::select;
 use crate::{cluster_search, release, volume_origin};
 
@@ -61,29 +62,44 @@ pub async fn remove(
     mut files: Option<reader::Project>,
     options: &RemoveOptions,
 ) -> Result<()> {
-    files.iter_mut().for_each(|files| select(files, &options.services, true));
-    let mut existing = ExistingProject::of(session, name, files, true).await?;
+    if let Some(files) = &mut files {
+        select(files, &options.services, true);
+    }
+    let mut existing = ExistingProject::find_and_lock(session, name, files).await?;
     let named = existing.selected(&options.services);
     if !options.services.is_empty() && named.is_disjoint(&existing.graph.services()) {
         session.reporter.note(&format!("{} has none of these services", existing.project.title()));
         return Ok(());
     }
+    if let Some(unknown) = existing.unknown_service(&options.services) {
+        let problem = format!("no such service: {unknown}");
+        // The name may be why the files were not used. Without them, the volumes of all services would go.
+        if options.removes_volumes && existing.files.is_none() {
+            return Err(ClientError::new(problem));
+        }
+        session.reporter.warning(&problem);
+    }
     let mut services = existing.graph.with_dependents(named, |_| true);
-    services.extend(orphans(&existing).into_iter().filter(|_| options.removes_orphans));
+    if options.removes_orphans {
+        services.extend(orphans(&existing));
+    }
     let is_here =
         existing.found.as_ref().is_none_or(|found| cluster_search::is_on_this_machine(&found.cluster.target));
-    let doomed = if is_here { doomed_resources(&existing, options).await? } else { BTreeSet::new() };
-    if existing.members.is_empty()
+    let unwanted = if is_here { resources_to_remove(&existing, options).await? } else { BTreeSet::new() };
+    if existing.known_containers.is_empty()
         && existing.status.is_none()
-        && doomed.is_empty()
+        && unwanted.is_empty()
         && existing.files.is_none()
     {
         session
             .reporter
             .warning(&format!("No resource found to remove for project {:?}.", existing.project.title()));
     }
-    let own = existing.found.as_ref().filter(|found| found.cluster.own.is_some());
-    if let Some(found) = own.filter(|_| options.services.is_empty() && !session.is_dry_run) {
+    if options.services.is_empty()
+        && !session.is_dry_run
+        && let Some(found) = &existing.found
+        && found.cluster.own.is_some()
+    {
         Box::pin(faults::heal_before_removal(&found.cluster.target, existing.project.name.as_deref())).await;
     }
     Box::pin(remove_containers(&existing, &services, options)).await?;
@@ -95,7 +111,7 @@ pub async fn remove(
             Box::pin(end_cluster(&existing, lock, options.removes_volumes)).await
         }
     };
-    let (removed, ended) = tokio::join!(resources::remove(session, &existing.engine, &doomed), ending);
+    let (removed, ended) = tokio::join!(resources::remove(session, &existing.engine, &unwanted), ending);
     removed.and(ended)
 }
 
@@ -103,35 +119,47 @@ pub async fn remove(
 fn orphans(existing: &ExistingProject<'_>) -> BTreeSet<String> {
     let Some(files) = &existing.files else { return BTreeSet::new() };
     let in_cluster =
-        existing.status.iter().flat_map(|status| &status.services).filter(|(_, one)| !one.is_one_off);
-    let names = in_cluster.map(|(name, _)| name).chain(existing.members.iter().map(|member| &member.service));
+        existing.status.iter().flat_map(|status| &status.services).filter(|(_, service)| !service.is_one_off);
+    let names = in_cluster
+        .map(|(name, _)| name)
+        .chain(existing.known_containers.iter().map(|container| &container.service));
     names
         .filter(|name| !files.services.contains_key(*name) && !files.disabled_services.contains_key(*name))
         .cloned()
         .collect()
 }
 
+/// Has the cluster delete the services, and then removes those of their containers that it does not own.
 async fn remove_containers(
     existing: &ExistingProject<'_>,
     services: &BTreeSet<String>,
     options: &RemoveOptions,
 ) -> Result<()> {
-    let (timeout, has_one_offs) = (options.stop_timeout_seconds, options.removes_orphans);
-    let is_meant = |one: &ServiceContainer| match one.is_one_off {
-        true => {
-            has_one_offs
-                && (options.services.is_empty() || services.contains(&one.service) || !one.is_running())
+    let timeout = options.stop_timeout_seconds;
+    let removes_one_offs = options.removes_orphans;
+    let is_meant = |container: &ServiceContainer| {
+        let is_selected = services.contains(&container.service);
+        if !container.is_one_off {
+            return is_selected;
         }
-        false => services.contains(&one.service),
+        removes_one_offs && (options.services.is_empty() || is_selected || !container.is_running())
     };
     let mut names = services.clone();
     names.extend(
-        existing.containers.iter().filter(|one| one.is_one_off && is_meant(one)).map(|one| one.name.clone()),
+        existing
+            .containers
+            .iter()
+            .filter(|container| container.is_one_off && is_meant(container))
+            .map(|container| container.name.clone()),
     );
+    let mut volumes = defined(existing).volumes;
+    if !options.removes_volumes {
+        volumes.clear();
+    }
     let leftovers = Leftovers {
-        one_offs: has_one_offs && options.services.is_empty(),
+        one_offs: removes_one_offs && options.services.is_empty(),
         unnamed_volumes: options.removes_volumes,
-        volumes: defined(existing).1.into_iter().filter(|_| options.removes_volumes).collect(),
+        volumes: volumes.into_keys().collect(),
         all_volumes: options.removes_volumes && existing.files.is_none(),
     };
     let removal =
@@ -140,35 +168,44 @@ async fn remove_containers(
     existing.carry_out(&ProjectChange::Delete(removal), |_| [STOP, REMOVE].concat()).await?;
     let changes =
         [ContainerChange::Stop(timeout), ContainerChange::Remove { with_volumes: options.removes_volumes }];
-    existing.through_engine(|one| is_meant(one) && !existing.is_owned(one)).end(&changes).await
+    existing
+        .through_engine(|container| is_meant(container) && !existing.is_owned(container))
+        .end(&changes)
+        .await
 }
 
-/// The names of the networks and of the volumes that the files create for the selected services.
-fn defined(existing: &ExistingProject<'_>) -> (BTreeSet<String>, BTreeSet<String>) {
-    let Some(files) = &existing.files else { return Default::default() };
-    if existing.session.has_all_resources {
-        let networks = files.networks.values().filter(|one| !one.is_external).map(|one| one.name.clone());
-        let volumes = files.volumes.values().filter(|one| !one.is_external).map(|one| one.name.clone());
-        return (networks.collect(), volumes.collect());
+/// The networks and volumes that the files create for the selected services, or with `--all-resources` for any.
+fn defined(existing: &ExistingProject<'_>) -> OwnResources {
+    let Some(files) = &existing.files else { return OwnResources::default() };
+    if !existing.session.has_all_resources {
+        return release::resources_of(files, files.services.values());
     }
-    let (networks, volumes) = release::resources_of(files, files.services.values());
-    (networks.into_keys().collect(), volumes.into_keys().collect())
+    let networks = files.networks.iter().filter(|(_, network)| !network.is_external);
+    let volumes = files.volumes.iter().filter(|(_, volume)| !volume.is_external);
+    OwnResources {
+        networks: networks.map(|(key, network)| (network.name.clone(), key.clone())).collect(),
+        volumes: volumes.map(|(key, volume)| (volume.name.clone(), key.clone())).collect(),
+    }
 }
 
 /// The networks, volumes and images on this engine that the command removes.
-async fn doomed_resources(
+async fn resources_to_remove(
     existing: &ExistingProject<'_>,
     options: &RemoveOptions,
 ) -> Result<BTreeSet<(ResourceKind, String)>> {
-    let ((networks, volumes), has_files) = (defined(existing), existing.files.is_some());
+    let OwnResources { networks, volumes } = defined(existing);
+    let has_files = existing.files.is_some();
     let mut present = existing.engine.resources().await?;
     present.retain(|(kind, name), is_own| match kind {
-        ResourceKind::Network => *is_own && (!has_files || networks.contains(name)),
-        _ => options.removes_volumes && if has_files { volumes.contains(name) } else { *is_own },
+        ResourceKind::Network => *is_own && (!has_files || networks.contains_key(name)),
+        ResourceKind::Volume if has_files => options.removes_volumes && volumes.contains_key(name),
+        ResourceKind::Volume => options.removes_volumes && *is_own,
+        ResourceKind::Container | ResourceKind::Image => false,
     });
-    let mut doomed: BTreeSet<(ResourceKind, String)> = present.into_keys().collect();
-    let Some(which) = options.images else { return Ok(doomed) };
-    let (project, services) = (existing.project.title(), existing.graph.services());
+    let mut unwanted: BTreeSet<(ResourceKind, String)> = present.into_keys().collect();
+    let Some(which) = options.images else { return Ok(unwanted) };
+    let project = existing.project.title();
+    let services = existing.graph.services();
     let built = existing.engine.built_images().await?.into_iter();
     let mut images: Vec<String> = built
         .filter(|(_, service)| options.removes_orphans || services.contains(service))
@@ -184,8 +221,8 @@ async fn doomed_resources(
             existing
                 .containers
                 .iter()
-                .filter(|one| !one.is_one_off)
-                .filter_map(|one| one.summary.image.clone()),
+                .filter(|container| !container.is_one_off)
+                .filter_map(|container| container.summary.image.clone()),
         );
     }
     for image in images {
@@ -193,21 +230,22 @@ async fn doomed_resources(
             continue;
         };
         let tagged = format!("{image}:latest");
-        doomed.insert((
+        unwanted.insert((
             ResourceKind::Image,
             if found.repo_tags.iter().flatten().any(|tag| *tag == tagged) { tagged } else { image },
         ));
     }
-    Ok(doomed)
+    Ok(unwanted)
 }
 
 /// Ends the project's own cluster and removes the project's state, unless services stay.
 async fn end_cluster(
     existing: &ExistingProject<'_>,
     lock: Option<ProjectLock>,
-    has_volumes: bool,
+    removes_volumes: bool,
 ) -> Result<()> {
     let project = &existing.project;
+    // Without a state directory, this user has started no cluster in the background.
     let Ok(state) = ProjectState::of(project.clone()) else { return Ok(()) };
     if let Some(found) = &existing.found {
         if found.client.status().await?.is_some() {
@@ -219,17 +257,18 @@ async fn end_cluster(
             }
             if !own.uses(&state.data_dir()) {
                 drop(lock);
+                // The wait only spares the next command a cluster that is ending. The project is gone either way.
                 own.has_ended(OWN_END_TIMEOUT).await;
                 return Ok(());
             }
-            end_process(own, true).await?;
+            end_process(own, Shutdown::Graceful).await?;
         } else if state.data_dir().exists() {
             // The user has named another cluster, and the project's own one goes on.
             return DeploymentRecord::remove(project);
         }
     }
-    if has_volumes {
+    if removes_volumes {
         volume_origin::forget(project);
     }
-    state.remove(false)
+    state.remove(GeneratedFilesPolicy::Remove)
 }

@@ -8,7 +8,7 @@ use mesita_compose::reader::Project;
 
 use super::{Event, Session};
 use crate::containers::{ProjectContainers, ResourceKind, Resources};
-use crate::release;
+use crate::release::{self, OwnResources};
 
 /// Creates the networks and volumes of the files that no enabled service uses, unless they are among those `present`.
 pub(super) async fn create_unused(
@@ -17,21 +17,23 @@ pub(super) async fn create_unused(
     files: &Project,
     present: &Resources,
 ) -> Result<()> {
-    let (networks, volumes) = release::resources_of(files, files.services.values());
+    let OwnResources { networks, volumes } = release::resources_of(files, files.services.values());
     let is_absent = |kind, name: &String| !present.contains_key(&(kind, name.clone()));
-    for (key, one) in files.networks.iter().filter(|(_, one)| !one.is_external) {
-        if !networks.contains_key(&one.name) && is_absent(ResourceKind::Network, &one.name) {
-            create(session, ResourceKind::Network, &one.name, engine.create_network(key, one)).await?;
+    for (key, network) in files.networks.iter().filter(|(_, network)| !network.is_external) {
+        if !networks.contains_key(&network.name) && is_absent(ResourceKind::Network, &network.name) {
+            create(session, ResourceKind::Network, &network.name, engine.create_network(key, network))
+                .await?;
         }
     }
-    for (key, one) in files.volumes.iter().filter(|(_, one)| !one.is_external) {
-        if !volumes.contains_key(&one.name) && is_absent(ResourceKind::Volume, &one.name) {
-            create(session, ResourceKind::Volume, &one.name, engine.create_volume(key, one)).await?;
+    for (key, volume) in files.volumes.iter().filter(|(_, volume)| !volume.is_external) {
+        if !volumes.contains_key(&volume.name) && is_absent(ResourceKind::Volume, &volume.name) {
+            create(session, ResourceKind::Volume, &volume.name, engine.create_volume(key, volume)).await?;
         }
     }
     Ok(())
 }
 
+/// Does `work` between its two progress lines. A dry run only reports the lines.
 async fn create(
     session: Session<'_>,
     kind: ResourceKind,

@@ -36,6 +36,14 @@ pub enum RunOutcome {
     Ended(Exit),
 }
 
+/// Why a task has not started.
+enum StartFailure {
+    /// Its own container or one of its hooks has failed. The task has ended, so the cluster cleans up.
+    OwnContainer(ClientError),
+    /// A dependency, the cluster or another command is the cause. The task may still wait, so the command removes it.
+    Other(ClientError),
+}
+
 impl<'a> PreparedRun<'a> {
     /// Puts the task into the request in the place of its service, and finds or starts the cluster.
     ///
@@ -55,34 +63,42 @@ impl<'a> PreparedRun<'a> {
         Ok(Self { prepared, task, connection, lock })
     }
 
-    /// Sends the request. If the task ends with its client, `attend` gets its streams and returns its exit code. Until then,
+    /// Sends the request. If the task ends with its client, `relay_streams` gets its streams and returns its exit code. Until then,
     /// each completion of `interrupt` means that the user gives up.
     ///
     /// # Errors
-    /// The cluster refuses, the task or a dependency does not start, or `attend` fails.
+    /// The cluster refuses, the task or a dependency does not start, or `relay_streams` fails.
     pub async fn run(
         mut self,
         is_dry_run: bool,
         request: AttachRequest<'_>,
         mut interrupt: impl AsyncFnMut(),
-        attend: impl AsyncFnOnce(Session) -> Result<Exit>,
+        relay_streams: impl AsyncFnOnce(Session) -> Result<Exit>,
     ) -> Result<RunOutcome> {
         let release = Box::pin(self.prepared.send(&self.connection, self.lock.take())).await?;
-        let Some(client) = self.connection.client().filter(|_| !is_dry_run) else {
-            return release.await.map(|()| RunOutcome::Ended(Exit::Ok));
+        let client = match self.connection.client() {
+            Some(client) if !is_dry_run => client,
+            _ => {
+                release.await?;
+                return Ok(RunOutcome::Ended(Exit::Ok));
+            }
         };
         let session = async {
+            // `None` if the user has interrupted the wait.
             let created = tokio::select! {
-                created = release => created.map(|()| None),
-                () = interrupt() => Ok(Some(INTERRUPTED)),
+                created = release => Some(created),
+                () = interrupt() => None,
             };
-            let exit = match created.transpose() {
-                None if !self.task.definition.ends_with_client => {
+            let exit = match created {
+                None => self.give_up(Ok(INTERRUPTED), client, interrupt()).await,
+                Some(Err(error)) => self.give_up(Err(error), client, interrupt()).await,
+                Some(Ok(())) if self.task.definition.ends_with_client => {
+                    Box::pin(self.follow(client, request, interrupt, relay_streams)).await
+                }
+                Some(Ok(())) => {
                     let id = self.task.container_id(&self.prepared.engine).await?;
                     return Ok(RunOutcome::Detached(id.unwrap_or_else(|| self.task.name().to_owned())));
                 }
-                None => Box::pin(self.follow(client, request, interrupt, attend)).await,
-                Some(outcome) => self.give_up(outcome, client, interrupt()).await,
             };
             exit.map(RunOutcome::Ended)
         };
@@ -98,9 +114,10 @@ impl<'a> PreparedRun<'a> {
         client: &ProjectClient,
         request: AttachRequest<'_>,
         mut interrupt: impl AsyncFnMut(),
-        attend: impl AsyncFnOnce(Session) -> Result<Exit>,
+        relay_streams: impl AsyncFnOnce(Session) -> Result<Exit>,
     ) -> Result<Exit> {
-        let (task, engine) = (&self.task, &self.prepared.engine);
+        let task = &self.task;
+        let engine = &self.prepared.engine;
         let id = task.container_id(engine).await?;
         let id = id.ok_or_else(|| {
             ClientError::new(format!("the container {} was removed before its start", task.name()))
@@ -111,8 +128,8 @@ impl<'a> PreparedRun<'a> {
         let mut is_started = false;
         tokio::select! {
             verdict = &mut start => match failure(verdict, task) {
-                Some((error, true)) => return Err(error),
-                Some((error, false)) => return self.give_up(Err(error), client, interrupt()).await,
+                Some(StartFailure::OwnContainer(error)) => return Err(error),
+                Some(StartFailure::Other(error)) => return self.give_up(Err(error), client, interrupt()).await,
                 None => is_started = true,
             },
             Some(first) = session.output.next() => {
@@ -121,10 +138,10 @@ impl<'a> PreparedRun<'a> {
             () = interrupt() => return self.give_up(Ok(INTERRUPTED), client, interrupt()).await,
         }
         // A hook can fail after the first output.
-        let late_failure = async { failure(start.await, task).filter(|(_, is_own)| *is_own) };
+        let late_failure = async { failure(start.await, task) };
         let exit = tokio::select! {
-            exit = attend(session) => exit?,
-            Some((error, _)) = late_failure, if !is_started => return Err(error),
+            exit = relay_streams(session) => exit?,
+            Some(StartFailure::OwnContainer(error)) = late_failure, if !is_started => return Err(error),
         };
         if task.definition.removes_container {
             await_removal(engine, &id).await;
@@ -149,22 +166,22 @@ impl<'a> PreparedRun<'a> {
     }
 }
 
-/// Why the task has not started, and whether its own container is to blame. `None` if it has.
-fn failure(verdict: Result<Verdict>, task: &OneOffTask) -> Option<(ClientError, bool)> {
+/// Why the task has not started. `None` if it has.
+fn failure(verdict: Result<Verdict>, task: &OneOffTask) -> Option<StartFailure> {
     match verdict {
         Ok(Verdict::Succeeded) => None,
         Ok(Verdict::Superseded) => {
-            Some((ClientError::new(format!("another command has ended {}", task.name())), false))
+            Some(StartFailure::Other(ClientError::new(format!("another command has ended {}", task.name()))))
         }
         Ok(Verdict::Failed(failure))
             if failure.cause == FailureCause::NotStarted && !failure.is_dependency =>
         {
-            Some((ClientError::new(failure.message), true))
+            Some(StartFailure::OwnContainer(ClientError::new(failure.message)))
         }
         Ok(Verdict::Failed(failure)) => {
             let must_complete = task.awaits_completion_of(&failure.service);
-            Some((described(&failure, failure.container.as_deref(), must_complete), false))
+            Some(StartFailure::Other(described(&failure, failure.container.as_deref(), must_complete)))
         }
-        Err(error) => Some((error, false)),
+        Err(error) => Some(StartFailure::Other(error)),
     }
 }

@@ -1,5 +1,6 @@
-//! The progress lines that a release leads to. [`Steps`] lists them for each container, from the cluster's receipt, and hands
-//! each out once an event of the engine or the verdict has shown that it is true.
+//! Compose's progress lines, such as `Container shop-web-1 Started`. The cluster accepts a change (a *release*) with a list of what
+//! it will do to each service. From that, [`Steps`] queues the lines of each container, and hands each out once an event of the
+//! engine or the success of the release has shown that it is true.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,9 +19,9 @@ pub(super) const REMOVE: [&str; 2] = ["Removing", "Removed"];
 /// The steps that are true as soon as those before them are.
 const IMMEDIATE: [&str; 5] = ["Running", "Recreate", "Restarting", "Killing", "Waiting"];
 
-/// A container before a release.
+/// A container of the project on any machine, as it was before the command.
 #[derive(Clone, Debug)]
-pub(super) struct Member {
+pub(super) struct KnownContainer {
     pub(super) name: String,
     pub(super) service: String,
     pub(super) number: usize,
@@ -28,7 +29,7 @@ pub(super) struct Member {
     pub(super) is_one_off: bool,
 }
 
-impl Member {
+impl KnownContainer {
     /// The containers on this engine, and those that the `status` of a cluster with other machines has besides.
     pub(super) fn list(containers: &[ServiceContainer], status: Option<&ProjectStatus>) -> Vec<Self> {
         let here = containers.iter().map(|container| Self {
@@ -38,21 +39,21 @@ impl Member {
             is_running: container.is_running(),
             is_one_off: container.is_one_off,
         });
-        let mut members: Vec<Self> = here.collect();
-        let Some(status) = status else { return members };
+        let mut known_containers: Vec<Self> = here.collect();
+        let Some(status) = status else { return known_containers };
         for (service, state) in status.services.iter().filter(|(_, state)| !state.is_one_off) {
             for number in 1..=state.scale as usize {
-                if !members.iter().any(|one| one.is(service, number)) {
+                if !known_containers.iter().any(|container| container.is(service, number)) {
                     let name = format!("{}-{service}-{number}", status.name);
-                    let only = state
-                        .tasks
-                        .first()
-                        .filter(|_| state.scale == 1)
-                        .and_then(|task| task.container.clone());
+                    // Only a service with one container can have a `container_name`.
+                    let reported_name = match state.tasks.first() {
+                        Some(task) if state.scale == 1 => task.container.clone(),
+                        _ => None,
+                    };
                     let is_running =
                         !state.is_stopped && state.tasks.iter().any(|task| task.exit_code.is_none());
-                    members.push(Self {
-                        name: only.unwrap_or(name),
+                    known_containers.push(Self {
+                        name: reported_name.unwrap_or(name),
                         service: service.clone(),
                         number,
                         is_running,
@@ -61,7 +62,7 @@ impl Member {
                 }
             }
         }
-        members
+        known_containers
     }
 
     fn is(&self, service: &str, number: usize) -> bool {
@@ -79,14 +80,15 @@ pub(super) struct Line {
 
 /// The lines that are still to come for one container, network or volume.
 #[derive(Debug)]
-struct Script {
+struct StepQueue {
     kind: ResourceKind,
     name: String,
     service: String,
     steps: VecDeque<&'static str>,
 }
 
-impl Script {
+impl StepQueue {
+    /// Moves the next `count` steps to `lines`, with the [`IMMEDIATE`] ones that follow them.
     fn take(&mut self, count: usize, lines: &mut Vec<Line>) {
         let count = count + self.steps.iter().skip(count).take_while(|step| IMMEDIATE.contains(step)).count();
         lines.extend(self.steps.drain(..count).map(|text| Line {
@@ -96,6 +98,7 @@ impl Script {
         }));
     }
 
+    /// Moves all steps up to the first of these to `lines`.
     fn reach(&mut self, steps: &[&str], lines: &mut Vec<Line>) {
         if let Some(index) = self.steps.iter().position(|step| steps.contains(step)) {
             self.take(index + 1, lines);
@@ -106,7 +109,7 @@ impl Script {
 /// The lines that are still to come.
 #[derive(Debug, Default)]
 pub(super) struct Steps {
-    scripts: Vec<Script>,
+    queues: Vec<StepQueue>,
     /// The services that each one waits for.
     awaited: BTreeMap<String, BTreeSet<String>>,
 }
@@ -115,13 +118,15 @@ impl Steps {
     /// Expects steps of a network or a volume.
     pub(super) fn add_resource(&mut self, kind: ResourceKind, name: &str, steps: &[&'static str]) {
         let steps = steps.iter().copied().collect();
-        self.scripts.push(Script { kind, name: name.to_owned(), service: String::new(), steps });
+        self.queues.push(StepQueue { kind, name: name.to_owned(), service: String::new(), steps });
     }
 
     /// Expects steps of a container.
     pub(super) fn add(&mut self, name: &str, service: &str, steps: &[&'static str]) {
-        let (name, service, steps) = (name.to_owned(), service.to_owned(), steps.iter().copied().collect());
-        self.scripts.push(Script { kind: ResourceKind::Container, name, service, steps });
+        let name = name.to_owned();
+        let service = service.to_owned();
+        let steps = steps.iter().copied().collect();
+        self.queues.push(StepQueue { kind: ResourceKind::Container, name, service, steps });
     }
 
     /// Expects what an apply does with a service whose containers get these `names`. `starts` is false if it only creates them.
@@ -130,13 +135,13 @@ impl Steps {
         service: &str,
         action: ServiceAction,
         names: &[String],
-        before: &[Member],
+        before: &[KnownContainer],
         starts: bool,
     ) {
         let start: &[&str] = if starts { &START } else { &[] };
-        let stop = |old: &Member| if old.is_running { &STOP[..] } else { &[] };
+        let stop = |old: &KnownContainer| if old.is_running { &STOP[..] } else { &[] };
         for (index, name) in names.iter().enumerate() {
-            let Some(old) = before.iter().find(|one| one.is(service, index + 1)) else {
+            let Some(old) = before.iter().find(|container| container.is(service, index + 1)) else {
                 self.add(name, service, &[&CREATE, start].concat());
                 continue;
             };
@@ -151,18 +156,18 @@ impl Steps {
                 _ => self.add(&old.name, service, if old.is_running { &["Running"] } else { &[] }),
             }
         }
-        for old in
-            before.iter().filter(|one| !one.is_one_off && one.service == service && one.number > names.len())
-        {
+        for old in before.iter().filter(|container| {
+            !container.is_one_off && container.service == service && container.number > names.len()
+        }) {
             self.add(&old.name, service, &[STOP, REMOVE].concat());
         }
     }
 
     /// Expects that services which start wait for their dependencies first. With `awaits_all`, the command waits for every one.
     pub(super) fn add_waits(&mut self, graph: &ServiceGraph, awaits_all: bool) {
-        let starting = self.scripts.iter().filter(|script| awaits_all || script.steps.contains(&"Started"));
+        let starting = self.queues.iter().filter(|queue| awaits_all || queue.steps.contains(&"Started"));
         let mut conditions = BTreeMap::new();
-        for service in starting.map(|script| &script.service) {
+        for service in starting.map(|queue| &queue.service) {
             for need in
                 graph.needs(service).filter(|need| need.condition != Condition::Started && !need.is_optional)
             {
@@ -170,14 +175,15 @@ impl Steps {
                 conditions.insert(need.service.as_str(), need.condition);
             }
         }
-        let is_kept = |script: &&mut Script| {
-            script.kind == ResourceKind::Container && !script.steps.contains(&"Removed")
+        let is_kept = |queue: &&mut StepQueue| {
+            queue.kind == ResourceKind::Container && !queue.steps.contains(&"Removed")
         };
-        for script in self.scripts.iter_mut().filter(is_kept) {
-            match conditions.get(script.service.as_str()) {
-                Some(Condition::Completed) => script.steps.extend(["Waiting", "Exited"]),
+        for queue in self.queues.iter_mut().filter(is_kept) {
+            match conditions.get(queue.service.as_str()) {
+                Some(Condition::Completed) => queue.steps.extend(["Waiting", "Exited"]),
+                // Nothing waits for this container.
                 None if !awaits_all => {}
-                _ => script.steps.extend(["Waiting", "Healthy"]),
+                _ => queue.steps.extend(["Waiting", "Healthy"]),
             }
         }
     }
@@ -185,15 +191,17 @@ impl Steps {
     /// The lines that are true once the cluster has accepted the change.
     pub(super) fn begin(&mut self) -> Vec<Line> {
         let mut lines = Vec::new();
-        self.scripts.iter_mut().for_each(|script| script.take(0, &mut lines));
+        for queue in &mut self.queues {
+            queue.take(0, &mut lines);
+        }
         lines
     }
 
     /// The lines that an event of the engine makes true.
     pub(super) fn observe(&mut self, kind: ResourceKind, name: &str, action: &str) -> Vec<Line> {
         let mut lines = Vec::new();
-        let is_meant = |script: &Script| script.kind == kind && script.name == name;
-        let Some(index) = self.scripts.iter().position(is_meant) else { return lines };
+        let is_meant = |queue: &StepQueue| queue.kind == kind && queue.name == name;
+        let Some(index) = self.queues.iter().position(is_meant) else { return lines };
         let reached: &[&str] = match action {
             "create" | "rename" => &["Created", "Recreated"],
             "kill" => &["Stopping"],
@@ -202,40 +210,46 @@ impl Steps {
             "start" => &["Started"],
             _ => &[],
         };
-        if action == "start" && self.scripts[index].steps.contains(&"Started") {
+        if action == "start" && self.queues[index].steps.contains(&"Started") {
             // The cluster has started the container, so its dependencies are ready.
-            let awaited = self.awaited.remove(&self.scripts[index].service).unwrap_or_default();
-            for script in self.scripts.iter_mut().filter(|script| awaited.contains(&script.service)) {
-                script.reach(&["Healthy", "Exited"], &mut lines);
+            let awaited = self.awaited.remove(&self.queues[index].service).unwrap_or_default();
+            for queue in self.queues.iter_mut().filter(|queue| awaited.contains(&queue.service)) {
+                queue.reach(&["Healthy", "Exited"], &mut lines);
             }
         }
-        self.scripts[index].reach(reached, &mut lines);
+        self.queues[index].reach(reached, &mut lines);
         lines
     }
 
     /// The containers that have not reached this step yet.
     pub(super) fn before(&self, step: &str) -> Vec<String> {
-        let waiting = self.scripts.iter().filter(|script| script.steps.contains(&step));
-        waiting.map(|script| script.name.clone()).collect()
+        let waiting = self.queues.iter().filter(|queue| queue.steps.contains(&step));
+        waiting.map(|queue| queue.name.clone()).collect()
     }
 
     /// The names of the containers of a service.
     pub(super) fn containers_of(&self, service: &str) -> Vec<String> {
         let own = self
-            .scripts
+            .queues
             .iter()
-            .filter(|script| script.kind == ResourceKind::Container && script.service == service);
-        own.map(|script| script.name.clone()).collect()
+            .filter(|queue| queue.kind == ResourceKind::Container && queue.service == service);
+        own.map(|queue| queue.name.clone()).collect()
     }
 
-    /// The lines up to one of these steps, for a release that has got that far. `None` means all lines.
-    pub(super) fn finish(&mut self, until: Option<&[&str]>) -> Vec<Line> {
+    /// The lines up to this step, for a release that has got that far.
+    pub(super) fn advance_to(&mut self, step: &str) -> Vec<Line> {
         let mut lines = Vec::new();
-        for script in &mut self.scripts {
-            match until {
-                Some(steps) => script.reach(steps, &mut lines),
-                None => script.take(script.steps.len(), &mut lines),
-            }
+        for queue in &mut self.queues {
+            queue.reach(&[step], &mut lines);
+        }
+        lines
+    }
+
+    /// All remaining lines, for a release that has succeeded.
+    pub(super) fn finish(&mut self) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for queue in &mut self.queues {
+            queue.take(queue.steps.len(), &mut lines);
         }
         lines
     }
@@ -245,8 +259,8 @@ impl Steps {
 mod tests {
     use super::*;
 
-    fn running(number: usize) -> Member {
-        Member {
+    fn running(number: usize) -> KnownContainer {
+        KnownContainer {
             name: format!("web-{number}"),
             service: "web".to_owned(),
             number,
@@ -269,15 +283,16 @@ mod tests {
         assert_eq!(observe("web-1", "die"), "web-1 Stopping, web-1 Stopped");
         assert_eq!(observe("web-1", "destroy"), "");
         assert_eq!(observe("web-1", "create"), "web-1 Recreated");
-        assert_eq!(shown(&steps.finish(None)), "web-1 Starting, web-1 Started");
+        assert_eq!(shown(&steps.finish()), "web-1 Starting, web-1 Started");
     }
 
     #[test]
     fn a_start_leaves_the_running_containers_of_its_service_alone() {
-        let (mut steps, names) = (Steps::default(), ["web-1".to_owned(), "web-2".to_owned()]);
-        let before = [running(1), Member { is_running: false, ..running(2) }];
+        let mut steps = Steps::default();
+        let names = ["web-1".to_owned(), "web-2".to_owned()];
+        let before = [running(1), KnownContainer { is_running: false, ..running(2) }];
         steps.add_applied("web", ServiceAction::Start, &names, &before, true);
-        assert_eq!(shown(&steps.finish(None)), "web-1 Running, web-2 Starting, web-2 Started");
+        assert_eq!(shown(&steps.finish()), "web-1 Running, web-2 Starting, web-2 Started");
     }
 
     #[test]
@@ -291,6 +306,6 @@ mod tests {
             true,
         );
         let expected = "web-1 Running, web-2 Stopping, web-2 Stopped, web-2 Removing, web-2 Removed";
-        assert_eq!(shown(&steps.finish(None)), expected);
+        assert_eq!(shown(&steps.finish()), expected);
     }
 }

@@ -1,4 +1,5 @@
-//! Changes containers that no running cluster owns, in the order of their dependencies, and reports the progress.
+//! Changes containers that no running cluster owns, such as those of Docker Compose, in the order of their dependencies, and
+//! reports the progress.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +12,18 @@ use super::{Event, Session};
 use crate::containers::{ContainerChange, ProjectContainers, ResourceKind, ServiceContainer, ServiceGraph};
 
 /// Containers that a command changes through the engine.
-pub(super) struct Unowned<'a> {
+pub(super) struct UnownedContainers<'a> {
     pub(super) session: Session<'a>,
     pub(super) engine: &'a ProjectContainers,
     pub(super) graph: &'a ServiceGraph,
     pub(super) containers: Vec<&'a ServiceContainer>,
 }
 
-impl Unowned<'_> {
+impl UnownedContainers<'_> {
     /// Makes these changes to each container, before those of the services that it depends on.
     pub(super) async fn end(&self, changes: &[ContainerChange<'_>]) -> Result<()> {
         for layer in self.layers().iter().rev() {
-            let ending = self.of(layer).map(async |container| {
+            let ending = self.containers_of(layer).map(async |container| {
                 for change in changes {
                     self.change(container, *change).await?;
                 }
@@ -61,7 +62,7 @@ impl Unowned<'_> {
                 }
             }
             let is_restart = matches!(change, ContainerChange::Restart(_));
-            let due = self.of(&layer).filter(|container| is_restart || !container.is_running());
+            let due = self.containers_of(&layer).filter(|container| is_restart || !container.is_running());
             try_join_all(due.map(|container| self.change(container, change))).await?;
         }
         if !awaits_all {
@@ -72,7 +73,7 @@ impl Unowned<'_> {
 
     async fn wait(&self, services: &BTreeSet<String>, condition: Condition) -> Result<()> {
         let reached = if condition == Condition::Completed { "Exited" } else { "Healthy" };
-        let waiting = self.of(services).map(|container| {
+        let waiting = self.containers_of(services).map(|container| {
             self.step(
                 container,
                 ["Waiting", reached],
@@ -93,13 +94,15 @@ impl Unowned<'_> {
         self.step(container, texts, self.engine.change(&container.id, change)).await
     }
 
+    /// Does `work` between two progress lines. A dry run only reports the lines.
     async fn step(
         &self,
         container: &ServiceContainer,
         [before, after]: [&'static str; 2],
         work: impl Future<Output = Result<()>>,
     ) -> Result<()> {
-        let (observer, kind) = (self.session.observer, ResourceKind::Container);
+        let observer = self.session.observer;
+        let kind = ResourceKind::Container;
         observer.event(Event::Step(kind, &container.name, before));
         if !self.session.is_dry_run {
             work.await.inspect_err(|error| observer.event(Event::Failed(&container.name, &error.message)))?;
@@ -112,11 +115,12 @@ impl Unowned<'_> {
         self.containers.iter().map(|container| container.service.clone()).collect()
     }
 
+    /// The services in groups, each of which depends only on earlier ones.
     fn layers(&self) -> Vec<BTreeSet<String>> {
         self.graph.layers(self.services())
     }
 
-    fn of(&self, services: &BTreeSet<String>) -> impl Iterator<Item = &ServiceContainer> {
+    fn containers_of(&self, services: &BTreeSet<String>) -> impl Iterator<Item = &ServiceContainer> {
         self.containers.iter().copied().filter(|container| services.contains(&container.service))
     }
 }

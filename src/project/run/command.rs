@@ -30,6 +30,7 @@ pub struct CommandTask {
     framework: Framework,
     target: Target,
     task: v1::TaskInfo,
+    /// Whether the task is a plain process that reads the stdin of this program through a local file.
     needs_this_machine: bool,
     /// A status that has arrived, until the master has its acknowledgement.
     unacknowledged: Option<v1::TaskStatus>,
@@ -46,7 +47,8 @@ impl CommandTask {
         options: &TaskOptions,
         input: &InputSetup,
     ) -> Result<Self> {
-        let (task, needs_this_machine) = (task(image, options, input)?, !input.helper.is_empty());
+        let task = task(image, options, input)?;
+        let needs_this_machine = !input.helper.is_empty();
         let api = Arc::new(target.scheduler()?);
         let info = v1::FrameworkInfo { name: "mesita run".to_owned(), ..Default::default() };
         let framework = Framework::subscribe(api, info).await.map_err(call_error)?;
@@ -61,8 +63,9 @@ impl CommandTask {
             let mut others = Vec::new();
             for offer in offers {
                 let offered = Resources::from_wire(&offer.resources).map_err(ClientError::of)?;
-                let is_near = !self.needs_this_machine || instances::is_here(&offer.hostname, &self.target);
-                if chosen.is_none() && is_near && offered.unallocated().contains(wanted) {
+                let is_on_right_machine =
+                    !self.needs_this_machine || instances::is_here(&offer.hostname, &self.target);
+                if chosen.is_none() && is_on_right_machine && offered.unallocated().contains(wanted) {
                     chosen = Some(offer);
                 } else {
                     others.push(offer.id);
@@ -138,7 +141,8 @@ impl SingleTask for CommandTask {
 /// # Errors
 /// An amount is not valid.
 pub fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource>> {
-    let (cpus, mem) = (cpus.unwrap_or(DEFAULT_CPUS), mem.unwrap_or(DEFAULT_MEM_MIB));
+    let cpus = cpus.unwrap_or(DEFAULT_CPUS);
+    let mem = mem.unwrap_or(DEFAULT_MEM_MIB);
     let resources = vec![scalar_resource("cpus", cpus), scalar_resource("mem", mem)];
     Resources::from_wire(&resources)
         .map_err(|error| ClientError::usage(error.to_string()).hint("see --cpus and --mem"))?;

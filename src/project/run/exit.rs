@@ -1,6 +1,7 @@
 //! The exit code of a single task, from the last status that its agent reports.
 
-use mesita_api::task_exit::described_signal;
+use mesita_api::task_exit::{TaskExit, described_signal};
+use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState};
 use mesita_client::{ClientError, Exit, Result};
 
@@ -8,6 +9,15 @@ use mesita_client::{ClientError, Exit, Result};
 pub struct Ended {
     pub(super) state: TaskState,
     message: String,
+    /// The exit code of its failed process, if the status has a label with it.
+    failure_code: Option<u8>,
+}
+
+/// An exit code in the message of an executor. Mesos and agents of earlier versions report it only there.
+struct CodeInMessage {
+    code: u8,
+    /// Whether the message says nothing else.
+    is_whole_message: bool,
 }
 
 impl Ended {
@@ -16,12 +26,15 @@ impl Ended {
     /// # Errors
     /// The status has an unknown state.
     pub fn of(status: &v1::TaskStatus) -> Result<Option<Self>> {
-        let is_live =
+        let live_states =
             [TaskState::TaskStaging, TaskState::TaskStarting, TaskState::TaskRunning, TaskState::TaskKilling];
         let state = TaskState::try_from(status.state)
             .map_err(|_| ClientError::new("the task has a state that this version does not know"))?;
+        if live_states.contains(&state) {
+            return Ok(None);
+        }
         let message = status.message.clone().unwrap_or_default();
-        Ok((!is_live.contains(&state)).then_some(Self { state, message }))
+        Ok(Some(Self { state, message, failure_code: failure_code(status) }))
     }
 
     /// The exit code of the task: its status, or 128 plus the number of the signal that ended it. The second value is a note
@@ -30,12 +43,30 @@ impl Ended {
         if self.state == TaskState::TaskFinished {
             return (Exit::Ok, None);
         }
-        let (exit, is_all) = match own_code(&self.message) {
-            Some((code, is_all)) => (Exit::Command(code), is_all),
-            None => (not_started(&self.message), false),
+        let in_message = code_in_message(&self.message);
+        let exit = match (self.failure_code, &in_message) {
+            (Some(code), _) => Exit::Command(code),
+            (None, Some(found)) => Exit::Command(found.code),
+            (None, None) => not_started(&self.message),
         };
-        (exit, (!is_all).then(|| format!("the task ended as {}: {}", self.state.as_str_name(), self.message)))
+        if in_message.is_some_and(|found| found.is_whole_message) {
+            return (exit, None);
+        }
+        (exit, Some(format!("the task ended as {}: {}", self.state.as_str_name(), self.message)))
     }
+}
+
+/// The code in the labels of a status, as a shell reports it. `None` for 0, and for what fits no exit code.
+fn failure_code(status: &v1::TaskStatus) -> Option<u8> {
+    // The agent has ended such a task, so the code says nothing about the command.
+    if status.reason == Some(Reason::ContainerLimitationDisk.into()) {
+        return None;
+    }
+    let code = match TaskExit::of(status)? {
+        TaskExit::Code(code) => code,
+        TaskExit::Signal(signal) => signal.checked_add(128)?,
+    };
+    u8::try_from(code).ok().filter(|code| *code != 0)
 }
 
 /// The exit code if the command did not start, as in Docker: 127 if it does not exist, 126 if it cannot be executed.
@@ -54,8 +85,8 @@ fn not_started(message: &str) -> Exit {
     }
 }
 
-/// Reads the exit code from an executor's message. The second value tells whether the message says nothing else.
-fn own_code(message: &str) -> Option<(u8, bool)> {
+/// Reads the exit code from an executor's message, such as `Command exited with status 3`.
+fn code_in_message(message: &str) -> Option<CodeInMessage> {
     // The phrase after `text`, up to the remedy that may follow it.
     let phrase_after = |text: &str| {
         let (_, rest) = message.split_once(text)?;
@@ -65,14 +96,14 @@ fn own_code(message: &str) -> Option<(u8, bool)> {
     };
     if let Some((phrase, is_all)) = phrase_after("exited with status ") {
         let code = phrase.split(' ').next()?;
-        return Some((code.parse().ok()?, is_all && code == phrase));
+        return Some(CodeInMessage { code: code.parse().ok()?, is_whole_message: is_all && code == phrase });
     }
     let (phrase, is_all) = phrase_after("terminated with signal ")?;
     let number = described_signal(phrase).and_then(|number| u8::try_from(number).ok());
     // Agents of earlier versions name the symbol of the signal.
     let number =
         number.or_else(|| phrase.parse::<nix::sys::signal::Signal>().ok().map(|signal| signal as u8));
-    Some((number?.checked_add(128)?, is_all))
+    Some(CodeInMessage { code: number?.checked_add(128)?, is_whole_message: is_all })
 }
 
 #[cfg(test)]
@@ -80,7 +111,7 @@ mod tests {
     use super::*;
 
     fn exit(state: TaskState, message: &str) -> Exit {
-        Ended { state, message: message.to_owned() }.exit().0
+        Ended { state, message: message.to_owned(), failure_code: None }.exit().0
     }
 
     #[test]
@@ -111,6 +142,28 @@ mod tests {
             ("permission denied while connecting to the engine", 125),
         ] {
             assert_eq!(exit(TaskState::TaskFailed, message).code(), wanted, "{message}");
+        }
+    }
+
+    #[test]
+    fn the_label_of_a_status_gives_the_code_whatever_its_message_says() {
+        for (label, reason, wanted) in [
+            (TaskExit::Code(3), None, 3),
+            (TaskExit::Signal(9), None, 137),
+            (TaskExit::Code(0), None, 125),
+            (TaskExit::Code(-1), None, 125),
+            (TaskExit::Signal(9), Some(Reason::ContainerLimitationDisk.into()), 125),
+        ] {
+            let status = v1::TaskStatus {
+                state: TaskState::TaskFailed.into(),
+                message: Some("other words".to_owned()),
+                labels: Some(v1::Labels { labels: vec![label.to_label()] }),
+                reason,
+                ..Default::default()
+            };
+            let (exit, note) = Ended::of(&status).expect("a known state").expect("ended").exit();
+            assert_eq!(exit.code(), wanted, "{label:?}");
+            assert!(note.is_some_and(|note| note.ends_with("other words")));
         }
     }
 }

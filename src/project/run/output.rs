@@ -34,9 +34,9 @@ const FAST_POLLS: u32 = 50;
 /// Interval between the reads that tell the agent that this program still waits for its own reader.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the agent may be away while output of a successful task is left, for example during a restart.
-const PATIENCE_AFTER_SUCCESS: Duration = Duration::from_secs(60);
+const AGENT_TIMEOUT_AFTER_SUCCESS: Duration = Duration::from_secs(60);
 /// The same time for a task that failed or was lost, so that the command fails in any case.
-const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(5);
+const AGENT_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// Prints bytes of a stream.
 pub type WriteOutput = Box<dyn Fn(Stream, Vec<u8>) -> BoxFuture<'static, Result<()>> + Send + Sync>;
@@ -118,11 +118,13 @@ impl TaskOutput {
 
 impl Drop for TaskOutput {
     fn drop(&mut self) {
-        self.printing.iter().for_each(JoinHandle::abort);
+        if let Some(printing) = &self.printing {
+            printing.abort();
+        }
     }
 }
 
-/// Prints streams in turn, until all are complete.
+/// Prints from each stream alternately, until all are complete.
 async fn print(
     mut readers: Vec<StreamReader>,
     write: &WriteOutput,
@@ -177,6 +179,17 @@ enum Origin {
     Sandbox,
 }
 
+/// Why a read has failed.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    /// The agent or the master has returned an error, which may pass.
+    #[error(transparent)]
+    Request(#[from] ApiError),
+    /// No later read can make the output complete.
+    #[error(transparent)]
+    Fatal(#[from] ClientError),
+}
+
 /// Reads one stream of a task.
 struct StreamReader {
     source: Placement,
@@ -216,7 +229,7 @@ impl StreamReader {
             return Ok(Vec::new());
         }
         let read = if self.origin == Origin::Sandbox {
-            self.read_sandbox(phase).await?
+            self.read_sandbox(phase).await
         } else {
             self.read_spool().await
         };
@@ -227,27 +240,29 @@ impl StreamReader {
             }
             Ok(_) => "the agent has not recorded its end".to_owned(),
             // The master says "not found" about an agent that it has given up, which may still return.
-            Err(
+            Err(ReadError::Request(
                 error @ (ApiError::NotFound(_)
                 | ApiError::Unreachable(_)
                 | ApiError::Unavailable(_)
                 | ApiError::NotLeader { .. }),
-            ) => error.to_string(),
-            Err(error) => return Err(self.incomplete(&error.to_string())),
+            )) => error.to_string(),
+            Err(ReadError::Fatal(error)) => return Err(error),
+            Err(ReadError::Request(error)) => return Err(self.incomplete(&error.to_string())),
         };
-        let patience = match phase {
+        let timeout = match phase {
             // If the agent stays away, the master reports the end of the task.
             Phase::Starting | Phase::Running => return Ok(Vec::new()),
-            Phase::Succeeded => PATIENCE_AFTER_SUCCESS,
-            Phase::Failed => PATIENCE_AFTER_FAILURE,
+            Phase::Succeeded => AGENT_TIMEOUT_AFTER_SUCCESS,
+            Phase::Failed => AGENT_TIMEOUT_AFTER_FAILURE,
         };
-        if self.waiting_since.get_or_insert_with(Instant::now).elapsed() < patience {
+        if self.waiting_since.get_or_insert_with(Instant::now).elapsed() < timeout {
             return Ok(Vec::new());
         }
         Err(self.incomplete(&problem))
     }
 
-    async fn read_spool(&mut self) -> Result<Vec<u8>, ApiError> {
+    /// Reads the spool. If the first read finds none, later reads use the sandbox.
+    async fn read_spool(&mut self) -> Result<Vec<u8>, ReadError> {
         let mut read = self.agent.read_file(self.spool_path(), self.offset, None).await;
         if self.origin == Origin::Unknown && matches!(read, Err(ApiError::NotFound(_))) {
             // Make sure that the agent lacks the spool, and not the master the agent.
@@ -267,29 +282,29 @@ impl StreamReader {
         Ok(chunk.data)
     }
 
-    /// Reads the files of the sandbox. The task goes on whatever happens to them, so doubts count only at its end.
-    async fn read_sandbox(&mut self, phase: Phase) -> Result<Result<Vec<u8>, ApiError>> {
+    /// Reads the files of the sandbox. The task goes on whatever happens to them, so errors and rotations count only at its end.
+    async fn read_sandbox(&mut self, phase: Phase) -> Result<Vec<u8>, ReadError> {
         let Placement { task_id, agent_id, .. } = &self.source;
         let bytes = self.sandbox.read(task_id, agent_id, self.stream).await?;
         if !bytes.is_empty() || matches!(phase, Phase::Starting | Phase::Running) {
-            return Ok(Ok(bytes));
+            return Ok(bytes);
         }
         match self.sandbox.last_error(task_id, self.stream) {
             // A task that could not start may have no files.
             Some(ApiError::NotFound(_)) if phase == Phase::Failed => {}
-            Some(error) => return Ok(Err(error)),
+            Some(error) => return Err(error.into()),
             None if self.sandbox.has_changed_files(task_id, self.stream) => {
                 let message = format!(
                     "the {} of the task may be incomplete: its node runs an earlier version of mesita, which passes on exact output only up to the size of one log file",
                     self.stream.name()
                 );
                 let hint = "upgrade the node; for a task without an image, also restart it while it runs no such task";
-                return Err(ClientError::new(message).hint(hint));
+                return Err(ClientError::new(message).hint(hint).into());
             }
             None => {}
         }
         self.is_complete = true;
-        Ok(Ok(bytes))
+        Ok(bytes)
     }
 
     fn incomplete(&self, problem: &str) -> ClientError {

@@ -1,5 +1,6 @@
 //! Chooses the replica whose definition a one-off task gets, and keeps the task from becoming a second copy of that replica.
 //!
+//! A *replica* is a numbered member of a service with templates, such as `db-2`, with its own volumes, names and role.
 //! The task mounts the volumes of the replica, as that of any other service does. It gets neither its names nor its role.
 
 use mesita_api::marathon::App;

@@ -49,7 +49,8 @@ pub async fn destination(
     reporter: &dyn Reporter,
 ) -> Result<Destination> {
     let project = definitions.project()?;
-    let (named, timeout) = (options.addr.as_deref(), DEPENDENCIES_TIMEOUT);
+    let named = options.addr.as_deref();
+    let timeout = DEPENDENCIES_TIMEOUT;
     let start = Start { definitions, named, data_dir: None, is_one_off: true, uses_node: true, timeout };
     let destination = Box::pin(start.prepare(options, reporter)).await?;
     if let Destination::Running(cluster, _) = &destination

@@ -1,4 +1,4 @@
-//! What all kinds of single tasks share.
+//! What both kinds of tasks of `mesita run` share: a plain command, and a task with the definition of a service.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub struct TaskOptions {
     pub keeps_names: bool,
 }
 
-/// What the definition of a task needs for an input. The default gives it none.
+/// What the definition of a task needs to read the stdin of this program. The default gives it no input.
 #[derive(Clone, Debug, Default)]
 pub struct InputSetup {
     /// The flags of `docker run` that open the input of a container.
@@ -59,7 +59,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The way into the container of the task, which has reported `status`.
+    /// A handle for the processes and files in the container of the task, which has reported `status`.
     ///
     /// # Errors
     /// The status names no container, or the address of the cluster is not valid.

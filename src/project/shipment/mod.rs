@@ -1,11 +1,11 @@
 //! Deploys to nodes, one or many. Their containers find neither the images nor the files of this machine, so
 //! [`Shipment::adapt`] gives them to the masters, and changes the apps accordingly:
 //!
-//! - An image that no registry has gets a name that means exactly this content, such as `web:mesita-0123456789abcdef`.
+//! - An image that no registry has gets a *pinned* name, which means exactly this content, such as `web:mesita-0123456789abcdef`.
 //! - A file or folder of the project becomes an archive, which the host path of the volume names.
 //!
 //! So each change of an image or a file is a change of the app. `secrets` puts the secrets of the project into
-//! the store of the cluster, which is encrypted. `mounts` has the paths that stay in place.
+//! the store of the cluster, which is encrypted. `mounts` decides which paths stay *in place*, as bind mounts of the node.
 
 mod mounts;
 mod secrets;
@@ -32,7 +32,7 @@ use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
 use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pin};
 
-use self::mounts::{Delivery, DeploySetting, Mount};
+use self::mounts::{Delivery, DeployContext, Mount};
 pub(crate) use self::secrets::prepare_secrets;
 pub use self::secrets::secrets_for_store;
 use crate::cluster_search;
@@ -42,17 +42,18 @@ use crate::workload::{Workload, docker_of, docker_of_mut};
 /// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
 const MAX_MOUNT_BYTES: u64 = 100 << 20;
 
-/// Whether a backup of a project keeps the cluster in a bucket, which gets only what the masters have.
-fn returns_from_bucket(project: &Project) -> bool {
-    let mut policies = project.volumes.values().flat_map(|volume| &volume.backups).map(|one| &one.policy);
+/// Whether a backup of a project also saves the cluster's state to S3. A restore from there has only what the masters had.
+fn has_cluster_backup(project: &Project) -> bool {
+    let mut policies =
+        project.volumes.values().flat_map(|volume| &volume.backups).map(|backup| &backup.policy);
     policies.any(|policy| policy.to.starts_with("s3://") && policy.cluster != Some(false))
 }
 
-fn deploy_setting(archives: &ClusterArchives, target: &Target, project: Option<&Project>) -> DeploySetting {
-    DeploySetting {
+fn deploy_context(archives: &ClusterArchives, target: &Target, project: Option<&Project>) -> DeployContext {
+    DeployContext {
         is_on_only_node: !archives.status.has_several_machines && !cluster_search::is_remote(target),
         allows_host_paths: !archives.status.refuses_host_paths,
-        returns_from_bucket: project.is_some_and(returns_from_bucket),
+        has_cluster_backup: project.is_some_and(has_cluster_backup),
     }
 }
 
@@ -66,13 +67,15 @@ pub struct Shipment<'a> {
     engine: Engine,
     /// Shows the progress. `None` if nothing is sent: then the result only says how the apps would look.
     display: Option<Box<dyn ProgressDisplay>>,
-    /// The pinned names of images that no registry has. `None` for those that were not looked up yet.
-    pins: BTreeMap<String, Option<String>>,
+    /// The images that no registry has, each with its tag.
+    unpublished: BTreeSet<String>,
+    /// The pinned names that were found so far, by image.
+    pins: BTreeMap<String, String>,
     /// The images that the machines pull.
     pulled: BTreeSet<String>,
     /// The apps of the cluster, if the new ones come from a project.
     deployed: Vec<DeployedApp>,
-    setting: DeploySetting,
+    context: DeployContext,
     /// What works differently than the user may expect.
     warnings: Vec<String>,
 }
@@ -101,24 +104,25 @@ impl<'a> Shipment<'a> {
         target: &Target,
         project: Option<&'a Project>,
     ) -> Result<Self> {
-        let setting = deploy_setting(archives, target, project);
+        let context = deploy_context(archives, target, project);
         let mut shipment = Self {
             archives,
             project,
             folders: Vec::new(),
             engine: Engine::default(),
             display: None,
+            unpublished: BTreeSet::new(),
             pins: BTreeMap::new(),
             pulled: BTreeSet::new(),
             deployed: Vec::new(),
-            setting,
+            context,
             warnings: Vec::new(),
         };
         if let Some(project) = project {
             // Configs that are no files of the user are in the state directory.
             let state_directory = ProjectState::mapping_options(project)?.state_directory;
             shipment.folders = vec![project.folder.clone(), state_directory];
-            shipment.pins = unpublished_images(project).into_iter().map(|image| (image, None)).collect();
+            shipment.unpublished = unpublished_images(project);
             shipment.deployed = archives.deployed_apps().await?;
         }
         Ok(shipment)
@@ -190,35 +194,30 @@ impl<'a> Shipment<'a> {
     /// The name under which every machine has an image. `None` if the image comes from a registry.
     async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>> {
         let name = with_tag(image);
-        if self.setting.is_on_only_node
-            && !self.setting.returns_from_bucket
-            && self.runs_unpinned(image).await
+        if self.context.is_on_only_node && !self.context.has_cluster_backup && self.runs_unpinned(image).await
         {
             return Ok(None);
         }
-        match self.pins.get(&name) {
-            Some(Some(known)) => return Ok(Some(known.clone())),
-            Some(None) => {}
-            None => {
-                if let Some(kept) = self.archives.image_with_alias(image) {
-                    return Ok(Some(kept.name.clone()));
-                }
-                if self.project.is_none() || self.pulled.contains(&name) || !self.is_only_here(image).await? {
-                    self.pulled.insert(name);
-                    return Ok(None);
-                }
+        if let Some(pinned) = self.pins.get(&name) {
+            return Ok(Some(pinned.clone()));
+        }
+        if !self.unpublished.contains(&name) {
+            // `mesita image load` has given the masters an image under this name.
+            if let Some(kept) = self.archives.image_with_alias(image) {
+                return Ok(Some(kept.name.clone()));
+            }
+            if self.project.is_none() || self.pulled.contains(&name) || !self.is_only_here(image).await? {
+                self.pulled.insert(name);
+                return Ok(None);
             }
         }
         let pinned = match &mut self.display {
             Some(display) => Some(self.archives.keep_image(&self.engine, image, &[], &mut **display).await?),
-            // Without an engine or before the first build, an image does not count as changed.
-            None => local_pin(&self.engine, image).await.ok().flatten().or_else(|| {
-                let is_pin =
-                    |running: &&str| pin_of(running).is_some() && repository(running) == repository(image);
-                running_image.filter(is_pin).map(str::to_owned)
-            }),
+            None => preview_pin(&self.engine, image, running_image).await,
         };
-        self.pins.insert(name, pinned.clone());
+        if let Some(pinned) = &pinned {
+            self.pins.insert(name, pinned.clone());
+        }
         Ok(pinned)
     }
 
@@ -247,7 +246,7 @@ impl<'a> Shipment<'a> {
     /// would start the older image that it has under the name, or stop a service and then fail to pull. Returns false if the
     /// cluster cannot pull the image.
     async fn is_pulled_by_cluster(&self, image: &str) -> Result<bool> {
-        if self.setting.is_on_only_node || self.display.is_none() || self.runs_unpinned(image).await {
+        if self.context.is_on_only_node || self.display.is_none() || self.runs_unpinned(image).await {
             return Ok(true);
         }
         let name = with_tag(image);
@@ -280,9 +279,8 @@ impl<'a> Shipment<'a> {
             Ok(ImageOrigin::Registry) => return Ok(!self.is_pulled_by_cluster(image).await?),
             Ok(ImageOrigin::Local) => return Ok(true),
             Ok(ImageOrigin::Unknown(problem)) => problem,
-            // The machines try to pull the image.
             Err(problem) => {
-                tracing::debug!(%problem, image, "the image cannot be inspected");
+                self.warnings.push(format!("the machines pull {image}, because the image of this machine cannot be inspected: {problem}"));
                 return Ok(false);
             }
         };
@@ -304,6 +302,7 @@ impl<'a> Shipment<'a> {
         self.project.is_some_and(|project| secrets::is_in_place(project, service, &volume.container_path))
     }
 
+    /// Turns a bind mount into an archive, leaves it as it is, or refuses it, as `mounts::delivery` decides.
     async fn adapt_volume(&mut self, service: &str, volume: &mut Volume) -> Result<()> {
         let Some(path) = volume.host_path.as_ref().map(PathBuf::from) else { return Ok(()) };
         let is_read_only = volume.mode == "RO";
@@ -311,11 +310,11 @@ impl<'a> Shipment<'a> {
         let refused = |problem: &str, hint: &str| {
             Err(ClientError::usage(format!("{service} mounts {shown}, {problem}")).hint(hint))
         };
-        match mounts::delivery(&self.describe(service, &path, is_read_only), self.setting) {
+        match mounts::delivery(&self.describe(service, &path, is_read_only), self.context) {
             Delivery::Copy => {
                 let packed = match pack(&path) {
                     Ok(packed) => packed,
-                    Err(error) if self.setting.is_on_only_node && self.setting.allows_host_paths => {
+                    Err(error) if self.context.is_on_only_node && self.context.allows_host_paths => {
                         let problem = pack_error(&path, &error).message;
                         self.warnings.push(format!("{service} mounts {shown} in place: {problem}"));
                         return Ok(());
@@ -331,7 +330,7 @@ impl<'a> Shipment<'a> {
                 }
             }
             Delivery::InPlace => {
-                if self.setting.returns_from_bucket {
+                if self.context.has_cluster_backup {
                     self.warnings.push(format!("{service} mounts {shown} in place, so no backup has it"));
                 }
             }
@@ -399,6 +398,16 @@ impl<'a> Shipment<'a> {
     }
 }
 
+/// The pinned name that a deployment would give an image.
+async fn preview_pin(engine: &Engine, image: &str, running_image: Option<&str>) -> Option<String> {
+    if let Ok(Some(pinned)) = local_pin(engine, image).await {
+        return Some(pinned);
+    }
+    // Without an engine or before the first build, an image does not count as changed.
+    let is_its_pin = |running: &&str| pin_of(running).is_some() && repository(running) == repository(image);
+    running_image.filter(is_its_pin).map(str::to_owned)
+}
+
 fn pack_error(path: &Path, error: &io::Error) -> ClientError {
     let path = path.display();
     if error.kind() != io::ErrorKind::FileTooLarge {
@@ -431,7 +440,11 @@ fn check_shares_nothing(service: &str, app: &App) -> Result<()> {
 /// What this machine has at a path.
 fn kind_of(path: &Path) -> HostPathKind {
     match fs::metadata(path) {
-        Err(_) => HostPathKind::Missing,
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            HostPathKind::Missing
+        }
+        // Something may be there. `pack` reports why it cannot be read.
+        Err(_) => HostPathKind::Files,
         Ok(found) if found.is_file() => HostPathKind::Files,
         Ok(found) if found.is_dir() => {
             // A folder that cannot be read leads to an error when it is packed.
@@ -511,5 +524,15 @@ mod tests {
         let mut limited = LimitedFile { file: &file, room: 3 };
         assert_eq!(limited.write(b"abc").ok(), Some(3));
         assert_eq!(limited.write(b"d").expect_err("full").kind(), io::ErrorKind::FileTooLarge);
+    }
+
+    #[test]
+    fn a_path_that_cannot_be_read_is_neither_missing_nor_empty() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = folder.path().join("loop");
+        std::os::unix::fs::symlink("loop", &path).expect("linked");
+        assert_eq!(kind_of(&path), HostPathKind::Files);
+        let error = pack_error(&path, &pack(&path).expect_err("a loop of links"));
+        assert!(error.message.contains("loop cannot be copied"), "{error}");
     }
 }

@@ -1,6 +1,7 @@
 //! Decides whether a container gets a copy of a host path, or the path of its own machine.
 //!
-//! Files of the project travel with their release. A path stays in place where a copy would lose data or hide it:
+//! A deployment sends the files of the project to the cluster as archives. A path stays *in place*, as a bind mount of the node,
+//! where a copy would lose data or hide it:
 //!
 //! - The command runs on the only node, and a service writes to the path, or nothing is there to copy.
 //! - The deployed service has it in place, and the command runs on that node, or a service writes there.
@@ -16,20 +17,20 @@ use mesita_images::archives::DeployedApp;
 
 /// Where a command runs, and what the cluster permits.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DeploySetting {
+pub(super) struct DeployContext {
     /// The command runs on the machine of the cluster's only node.
     pub(super) is_on_only_node: bool,
     /// The node lets containers mount some paths of its machine.
     pub(super) allows_host_paths: bool,
-    /// The project must be able to return from a bucket, which gets only what the masters have.
-    pub(super) returns_from_bucket: bool,
+    /// The project must be restorable from its backup in S3, which has the archives, but no paths of a node.
+    pub(super) has_cluster_backup: bool,
 }
 
 /// A host path that a service mounts.
 #[derive(Clone, Debug)]
 pub(super) struct Mount<'a> {
     pub(super) path: &'a Path,
-    /// What any machine would need.
+    /// How a container on another machine than this one could get it.
     pub(super) shared: SharedMount,
     /// Whether this machine has a regular file there.
     pub(super) is_file: bool,
@@ -68,19 +69,25 @@ pub(super) enum Delivery {
     WritesData,
 }
 
-pub(super) fn delivery(mount: &Mount<'_>, setting: DeploySetting) -> Delivery {
+/// Decides how a container gets a path.
+pub(super) fn delivery(mount: &Mount<'_>, context: DeployContext) -> Delivery {
     let is_copyable = mount.shared == SharedMount::Copy;
-    if setting.is_on_only_node {
+    if context.is_on_only_node {
         let was_in_place = mount.deployed.as_ref().is_some_and(|deployed| deployed.path == mount.path);
-        let may_change = mount.is_written || (mount.is_empty || was_in_place) && !setting.returns_from_bucket;
+        // An empty folder may be filled later, and a path that was in place may be edited there.
+        let prefers_in_place = (mount.is_empty || was_in_place) && !context.has_cluster_backup;
+        let may_change = mount.is_written || prefers_in_place;
         // A node that refuses the path names the setting that allows it.
-        if !is_copyable || setting.allows_host_paths && may_change {
+        if !is_copyable || (context.allows_host_paths && may_change) {
             return Delivery::InPlace;
         }
     }
     // A file that the service could write to is nearly always its configuration.
-    let is_data = mount.is_written && !mount.is_file && setting.allows_host_paths;
-    let data = mount.deployed.as_ref().filter(|deployed| is_data && deployed.is_written);
+    let is_data = mount.is_written && !mount.is_file && context.allows_host_paths;
+    let data = match &mount.deployed {
+        Some(deployed) if is_data && deployed.is_written => Some(deployed),
+        _ => None,
+    };
     match (mount.shared, data) {
         (SharedMount::OwnPath, _) => Delivery::OwnPath,
         (SharedMount::Copy, Some(data)) if !mount.is_empty => Delivery::Ambiguous(data.path.clone()),
@@ -122,11 +129,11 @@ mod tests {
 
     use super::*;
 
-    const ON_NODE: DeploySetting =
-        DeploySetting { is_on_only_node: true, allows_host_paths: true, returns_from_bucket: false };
-    const ELSEWHERE: DeploySetting = DeploySetting { is_on_only_node: false, ..ON_NODE };
-    const REFUSING: DeploySetting = DeploySetting { allows_host_paths: false, ..ON_NODE };
-    const WITH_BUCKET: DeploySetting = DeploySetting { returns_from_bucket: true, ..ON_NODE };
+    const ON_NODE: DeployContext =
+        DeployContext { is_on_only_node: true, allows_host_paths: true, has_cluster_backup: false };
+    const ELSEWHERE: DeployContext = DeployContext { is_on_only_node: false, ..ON_NODE };
+    const REFUSING: DeployContext = DeployContext { allows_host_paths: false, ..ON_NODE };
+    const WITH_BUCKET: DeployContext = DeployContext { has_cluster_backup: true, ..ON_NODE };
 
     fn mount(shared: SharedMount, is_written: bool) -> Mount<'static> {
         Mount {
@@ -145,8 +152,8 @@ mod tests {
 
     #[test]
     fn files_that_services_only_read_travel_with_the_release() {
-        for setting in [ON_NODE, ELSEWHERE, REFUSING, WITH_BUCKET] {
-            assert_eq!(delivery(&mount(SharedMount::Copy, false), setting), Delivery::Copy, "{setting:?}");
+        for context in [ON_NODE, ELSEWHERE, REFUSING, WITH_BUCKET] {
+            assert_eq!(delivery(&mount(SharedMount::Copy, false), context), Delivery::Copy, "{context:?}");
         }
     }
 

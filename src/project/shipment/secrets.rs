@@ -1,7 +1,7 @@
 //! Gives the secrets of a project to the store of the cluster, which is encrypted.
 //!
 //! The store takes neither a folder nor a large value, and a command cannot send what its user may not read. Such a secret stays
-//! in place if the command runs on the only node. It never becomes an archive, because the masters do not encrypt those.
+//! in place, as a bind mount, if the command runs on the only node. It never becomes an archive, because the masters do not encrypt those.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,8 +19,8 @@ use mesita_compose::reader::Project;
 use mesita_compose::reader::model::FileContent;
 use mesita_images::archives::ClusterArchives;
 
-use super::deploy_setting;
-use super::mounts::DeploySetting;
+use super::deploy_context;
+use super::mounts::DeployContext;
 
 /// Puts the secrets that the services mount into the store of the cluster.
 ///
@@ -44,8 +44,8 @@ pub fn secrets_for_store(
     archives: &ClusterArchives,
     target: &Target,
 ) -> BTreeMap<String, FileContent> {
-    let setting = deploy_setting(archives, target, Some(project));
-    take_for_store(project, setting)
+    let context = deploy_context(archives, target, Some(project));
+    take_for_store(project, context)
 }
 
 /// Whether a service gets a secret from this machine at a path of its container.
@@ -57,8 +57,8 @@ pub(super) fn is_in_place(project: &Project, service: &str, container_path: &str
         .any(|secret| !matches!(secret.content, FileContent::Stored(_)))
 }
 
-fn take_for_store(project: &mut Project, setting: DeploySetting) -> BTreeMap<String, FileContent> {
-    if !setting.is_on_only_node || !setting.allows_host_paths || setting.returns_from_bucket {
+fn take_for_store(project: &mut Project, context: DeployContext) -> BTreeMap<String, FileContent> {
+    if !context.is_on_only_node || !context.allows_host_paths || context.has_cluster_backup {
         return take_secrets_from_store(project);
     }
     let all = std::mem::take(&mut project.secrets);
@@ -109,11 +109,11 @@ secrets:
   large: { file: ./large }
   folder: { file: ./folder }
 ";
-    const ON_NODE: DeploySetting =
-        DeploySetting { is_on_only_node: true, allows_host_paths: true, returns_from_bucket: false };
+    const ON_NODE: DeployContext =
+        DeployContext { is_on_only_node: true, allows_host_paths: true, has_cluster_backup: false };
 
     /// The secrets of web that stay in place. The store gets all others.
-    fn in_place(setting: DeploySetting) -> Vec<String> {
+    fn in_place(context: DeployContext) -> Vec<String> {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name);
         fs::write(path("compose.yaml"), COMPOSE).expect("written");
@@ -122,7 +122,7 @@ secrets:
         fs::create_dir(path("folder")).expect("created");
         let request = Request { current_directory: directory.path().to_owned(), ..Request::default() };
         let mut project = folder::load(&request).expect("a valid file").project;
-        let stored = take_for_store(&mut project, setting);
+        let stored = take_for_store(&mut project, context);
         let mut names = Vec::new();
         for name in ["small", "large", "folder"] {
             let stays = is_in_place(&project, "web", &format!("/run/secrets/{name}"));
@@ -142,12 +142,12 @@ secrets:
 
     #[test]
     fn no_secret_stays_where_a_node_or_a_backup_would_lack_it() {
-        for setting in [
-            DeploySetting { is_on_only_node: false, ..ON_NODE },
-            DeploySetting { allows_host_paths: false, ..ON_NODE },
-            DeploySetting { returns_from_bucket: true, ..ON_NODE },
+        for context in [
+            DeployContext { is_on_only_node: false, ..ON_NODE },
+            DeployContext { allows_host_paths: false, ..ON_NODE },
+            DeployContext { has_cluster_backup: true, ..ON_NODE },
         ] {
-            assert_eq!(in_place(setting), [""; 0], "{setting:?}");
+            assert_eq!(in_place(context), [""; 0], "{context:?}");
         }
     }
 }

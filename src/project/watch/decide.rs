@@ -72,8 +72,8 @@ impl Rule {
         if let Some((folder, patterns)) = excluded {
             ignored.push((folder.clone(), patterns_of(patterns)?));
         }
-        let included = Some(&definition.include).filter(|patterns| !patterns.is_empty());
-        let included = included.map(|patterns| patterns_of(patterns)).transpose()?;
+        let included =
+            if definition.include.is_empty() { None } else { Some(patterns_of(&definition.include)?) };
         let mut all = definition.ignore.iter().chain(excluded.iter().flat_map(|(_, patterns)| patterns));
         let has_exceptions = all.any(|pattern| pattern.trim_start().starts_with('!'));
         Ok(Self { definition, ignored, included, has_exceptions })
@@ -87,7 +87,7 @@ impl Rule {
     /// Whether the rule can watch something at or below a path.
     pub(super) fn reaches(&self, path: &Path) -> bool {
         let root = &self.definition.path;
-        root.starts_with(path) || path.starts_with(root) && (self.has_exceptions || !self.ignores(path))
+        root.starts_with(path) || (path.starts_with(root) && (self.has_exceptions || !self.ignores(path)))
     }
 
     fn ignores(&self, file: &Path) -> bool {
@@ -98,12 +98,12 @@ impl Rule {
 
     /// The place of a watched file below the path of the rule. Empty if it is that path. `None` if the rule does not
     /// watch the file.
-    fn place_of<'a>(&self, file: &'a Path) -> Option<&'a Path> {
+    fn relative_path<'a>(&self, file: &'a Path) -> Option<&'a Path> {
         let place = file.strip_prefix(&self.definition.path).ok()?;
         let name = if place.as_os_str().is_empty() { Path::new(file.file_name()?) } else { place };
         let is_included =
             self.included.as_ref().is_none_or(|patterns| patterns.matches(&name.to_string_lossy()));
-        (is_included && !self.ignores(file)).then_some(place)
+        if is_included && !self.ignores(file) { Some(place) } else { None }
     }
 }
 
@@ -130,13 +130,14 @@ pub(super) struct Actions {
 impl Actions {
     /// Applies a rule to a file.
     fn add(&mut self, rule: &Rule, file: &Path, change: FileChange) {
-        let Some(place) = rule.place_of(file) else { return };
+        let Some(place) = rule.relative_path(file) else { return };
         let is_whole = place.as_os_str().is_empty();
         if is_whole && change != FileChange::Written {
             // A program may be about to replace everything that the rule watches. Do not empty the container for that.
             // The target also keeps its permissions: it may be a folder such as `/tmp`.
             return;
         }
+        // Only the actions that copy no files lack a target.
         let root = rule.definition.target.as_deref().unwrap_or_default().trim_end_matches('/');
         let target = if is_whole { root.to_owned() } else { format!("{root}/{}", place.to_string_lossy()) };
         let source = match change {

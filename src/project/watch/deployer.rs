@@ -1,4 +1,4 @@
-//! Deploys changed apps, and reports how their deployments end.
+//! Deploys the apps that change during `mesita dev --watch`, and reports how their deployments end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -38,7 +38,8 @@ impl<'a> Deployer<'a> {
         services: &'a MarathonClient,
         reporter: &'a dyn Reporter,
     ) -> Self {
-        let (mounts, background) = (BTreeMap::new(), FuturesUnordered::new());
+        let mounts = BTreeMap::new();
+        let background = FuturesUnordered::new();
         let rollout = Rollout::keeping_orphans(definitions);
         Self { services, reporter, rollout, apps, mounts, background }
     }
@@ -62,7 +63,8 @@ impl<'a> Deployer<'a> {
         rebuilt: &BTreeSet<String>,
     ) -> Result<()> {
         self.rollout = Rollout::keeping_orphans(definitions);
-        let (mut deployed, mut changed) = (Vec::new(), Vec::new());
+        let mut deployed = Vec::new();
+        let mut changed = Vec::new();
         for app in &apps {
             let is_changed = !self.apps.contains(app);
             if is_changed {
@@ -126,7 +128,8 @@ impl<'a> Deployer<'a> {
 
     /// Reports in the background how a deployment ends.
     fn report_end(&self, names: String, change: Change) {
-        let (services, reporter) = (self.services, self.reporter);
+        let services = self.services;
+        let reporter = self.reporter;
         let waiting = async move {
             match wait::with_reasons(services, &change, DEPLOY_TIMEOUT, reporter).await {
                 Ok(()) => reporter.note(&format!("{names}: the change is deployed")),
@@ -171,16 +174,19 @@ impl<'a> Deployer<'a> {
                 Source::Folder(_) | Source::Absent => drop(mounts.remove(&target)),
             }
         }
-        let is_same = *mounts == before;
-        match self.apps.iter().find(|app| app.id() == id) {
-            Some(app) if !is_same => self.deploy(std::slice::from_ref(app)).await,
-            app => {
-                let name = app.map_or(id, name_of).to_owned();
-                let change = self.services.restart(&[id.to_owned()], true).await?;
-                self.report_end(name, change);
-                Ok(())
+        let have_mounts_changed = *mounts != before;
+        let app = self.apps.iter().find(|app| app.id() == id);
+        if have_mounts_changed && let Some(app) = app {
+            let deployed = self.deploy(std::slice::from_ref(app)).await;
+            if deployed.is_err() {
+                // The cluster lacks the new mounts, so the next change of these files must send them again.
+                self.mounts.insert(id.to_owned(), before);
             }
+            return deployed;
         }
+        let change = self.services.restart(&[id.to_owned()], true).await?;
+        self.report_end(app.map_or(id, name_of).to_owned(), change);
+        Ok(())
     }
 
     /// Lets the next instances of an app have only the files of its image.
@@ -192,4 +198,37 @@ impl<'a> Deployer<'a> {
 /// The name of a service in the compose file, or else the ID of the app.
 fn name_of(app: &Workload) -> &str {
     app.label(SERVICE).unwrap_or_else(|| app.id())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::http::StatusCode;
+    use axum::routing::post;
+    use serde_json::json;
+
+    use super::*;
+    use crate::fixtures_tests::{RecordingReporter, app_of, serve};
+
+    #[tokio::test]
+    async fn a_restart_does_not_stand_in_for_mounts_that_the_cluster_has_refused() {
+        let restart = post(async || json!({ "deploymentId": "d" }).to_string());
+        let routes =
+            Router::new().route("/v2/apps/web/restart", restart).fallback(async || StatusCode::BAD_REQUEST);
+        let services = serve(routes).await;
+        let reporter = RecordingReporter::default();
+        let app = app_of(&json!({ "id": "/web", "container": { "docker": { "image": "web" } } }));
+        let mut deployer = Deployer {
+            services: &services,
+            reporter: &reporter,
+            rollout: Rollout::default(),
+            apps: vec![app.into()],
+            mounts: BTreeMap::new(),
+            background: FuturesUnordered::new(),
+        };
+        let files = FileTargets::from([("/etc/web".to_owned(), Source::File("/shop/web.conf".into()))]);
+        deployer.restart("/web", files.clone()).await.expect_err("the cluster refuses the mount");
+        deployer.restart("/web", files).await.expect_err("a plain restart would lack the file");
+        deployer.restart("/web", FileTargets::new()).await.expect("no mount is needed");
+    }
 }

@@ -1,13 +1,13 @@
 //! Carries out what `decide` decides by the rules in `develop.watch`: copies files into containers, runs commands in them,
 //! and restarts services.
 //!
-//! An instance that is replaced loses the files that were copied into it. So [`Develop`] remembers them, and copies them
+//! An instance that is replaced loses the files that were copied into it. So [`RuleRunner`] remembers them, and copies them
 //! into new instances, too. A program that reads its files only when it starts would miss them, so for the action
 //! `sync+restart` the new instances mount the files instead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use mesita_agent::containerizer::ExecCommand;
 use mesita_api::kept_container::Hook;
@@ -27,7 +27,7 @@ use crate::sources::Definitions;
 
 /// The rules of a compose project, and what they led to.
 #[derive(Default)]
-pub(super) struct Develop {
+pub(super) struct RuleRunner {
     /// Name of the project.
     project: String,
     rules: BTreeMap<String, Vec<Rule>>,
@@ -46,8 +46,8 @@ struct CopiedFiles {
     instances: BTreeSet<String>,
 }
 
-impl Develop {
-    /// Remembers the files that new rules watch. [`Develop::adopt`] reports the rules that have mistakes.
+impl RuleRunner {
+    /// Remembers the files that new rules watch. [`RuleRunner::update_rules`] reports the rules that have mistakes.
     pub(super) fn remember_sources(&mut self, definitions: &Definitions) {
         let services =
             definitions.compose_project().into_iter().flat_map(|project| project.services.values());
@@ -59,7 +59,7 @@ impl Develop {
     }
 
     /// Takes the rules from new definitions, and copies the files of new rules with `initial_sync`.
-    pub(super) async fn adopt(&mut self, definitions: &Definitions, deployer: &mut Deployer<'_>) {
+    pub(super) async fn update_rules(&mut self, definitions: &Definitions, deployer: &mut Deployer<'_>) {
         let Some(project) = definitions.compose_project() else { return };
         self.project.clone_from(&project.name);
         self.remember_sources(definitions);
@@ -193,10 +193,9 @@ impl Develop {
             if files.is_empty() {
                 continue;
             }
-            // Otherwise the next round tries again.
-            // The instance may have just ended, or its agent has not yet said where it runs.
+            // The instance may have just ended, or its agent has not yet said where it runs. The next round tries again.
             let Some(task) = if_found(enter(target, &tasks, &instance.task_id).await)? else { continue };
-            // Also if this fails: a second attempt would fail in the same way.
+            // The instance counts as supplied even if the copy fails: a second attempt would fail in the same way.
             copied.instances.insert(instance.task_id.clone());
             Box::pin(write(task.as_ref(), files, &user)).await?;
             is_copied = true;
@@ -215,6 +214,9 @@ impl Develop {
 
 /// The rules of a service.
 pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>> {
+    if service.watch.is_empty() {
+        return Ok(Vec::new());
+    }
     let wrong = |problem: String| {
         let position = service.position_of("develop").unwrap_or(&service.position);
         ClientError::usage(format!("{position}: develop.watch: {problem}"))
@@ -225,7 +227,7 @@ pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>> {
     }
     let excluded = match &service.build {
         Some(Build { context: BuildContext::Folder(folder), .. }) => {
-            Some((folder.clone(), excluded_files(folder)))
+            Some((folder.clone(), excluded_files(folder)?))
         }
         _ => None,
     };
@@ -239,10 +241,17 @@ fn definitions_of(rules: &[Rule]) -> impl Iterator<Item = &WatchRule> {
 }
 
 /// The patterns in the `.dockerignore` of a build context. Most contexts have none.
-fn excluded_files(context: &Path) -> Vec<String> {
-    let bytes = fs::read(context.join(".dockerignore")).unwrap_or_default();
-    let text = mesita_base::text::decode(&bytes).unwrap_or_default();
-    text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+fn excluded_files(context: &Path) -> Result<Vec<String>> {
+    let path = context.join(".dockerignore");
+    let bytes = match fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(ClientError::new(format!("{} cannot be read: {error}", path.display()))),
+    };
+    // Docker reads bytes, so a comment in another encoding leaves the patterns in force.
+    let text =
+        mesita_base::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    Ok(text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect())
 }
 
 /// Starts a command in all instances. It goes on in the background, and an error is printed if it fails.
@@ -258,7 +267,8 @@ async fn run_in_instances(
     for instance in instances {
         let Some(task) = if_found(enter(target, &tasks, &instance.task_id).await)? else { continue };
         let command = command_of(command);
-        let (service, reporter) = (service.to_owned(), deployer.reporter);
+        let service = service.to_owned();
+        let reporter = deployer.reporter;
         deployer.in_background(async move {
             if let Err(error) = run(task.as_ref(), command).await {
                 reporter.error(&of_service(&service, error));
@@ -293,13 +303,14 @@ fn of_service(service: &str, error: ClientError) -> ClientError {
 fn summary(files: &FileTargets) -> String {
     let count =
         |is_counted: fn(&Source) -> bool| topmost(files).filter(|(_, source)| is_counted(source)).count();
-    let copied =
-        match (count(|one| matches!(one, Source::File(_))), count(|one| matches!(one, Source::Folder(_)))) {
-            (0, 0) => None,
-            (0, folders) => Some(counted(folders, "folder")),
-            (files, _) => Some(counted(files, "changed file")),
-        };
-    match (copied, count(|one| *one == Source::Absent)) {
+    let file_count = count(|source| matches!(source, Source::File(_)));
+    let folder_count = count(|source| matches!(source, Source::Folder(_)));
+    let copied = match (file_count, folder_count) {
+        (0, 0) => None,
+        (0, folders) => Some(counted(folders, "folder")),
+        (files, _) => Some(counted(files, "changed file")),
+    };
+    match (copied, count(|source| *source == Source::Absent)) {
         (None, deleted) => format!("deleted {}", counted(deleted, "file")),
         (Some(copied), 0) => format!("copied {copied}"),
         (Some(copied), deleted) => format!("copied {copied}, deleted {deleted}"),
@@ -319,10 +330,24 @@ mod tests {
         let told = |files: &[(&str, &Source)]| {
             summary(&files.iter().map(|(target, source)| ((*target).to_owned(), (*source).clone())).collect())
         };
-        let (file, folder, absent) =
-            (&Source::File("/x".into()), &Source::Folder("/x".into()), &Source::Absent);
+        let file = &Source::File("/x".into());
+        let folder = &Source::Folder("/x".into());
+        let absent = &Source::Absent;
         assert_eq!(told(&[("/a", folder), ("/a/1", file), ("/a/2", file)]), "copied 2 changed files");
         assert_eq!(told(&[("/a", absent), ("/a/1", absent)]), "deleted 1 file");
         assert_eq!(told(&[("/a", folder), ("/ab", absent), ("/b", absent)]), "copied 1 folder, deleted 2");
+    }
+
+    #[test]
+    fn a_dockerignore_never_counts_as_empty_because_it_cannot_be_read() {
+        let context = tempfile::tempdir().expect("a directory");
+        let path = context.path().join(".dockerignore");
+        assert_eq!(excluded_files(context.path()), Ok(Vec::new()));
+        fs::write(&path, b"# Schl\xfcssel\nkeys\n").expect("written");
+        assert_eq!(excluded_files(context.path()), Ok(vec!["keys".to_owned()]));
+        fs::remove_file(&path).expect("removed");
+        fs::create_dir(&path).expect("created");
+        let error = excluded_files(context.path()).expect_err("a folder cannot be read");
+        assert!(error.message.contains(".dockerignore cannot be read"), "{error}");
     }
 }

@@ -5,7 +5,7 @@
 //!    apps that changed. If a file has a mistake, the services stay as they are until the next good version.
 //! 3. `source_tree::SourceTree` finds out which files and folders at these paths are new, changed or gone.
 //! 4. `decide::decide` decides by the rules in `develop.watch` of the compose file what the changes mean for each service.
-//!    `develop::Develop` copies files into containers (`sync`), runs commands and restarts services. To build an image
+//!    `develop::RuleRunner` copies files into containers (`sync`), runs commands and restarts services. To build an image
 //!    again, `Watch::deploy` deploys the same definitions once more.
 //!
 //! `mesita compose watch` takes steps 1, 3 and 4 through [`Watcher`].
@@ -20,7 +20,7 @@ use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::model::FileContent;
 
 use self::deployer::Deployer;
-use self::develop::Develop;
+use self::develop::RuleRunner;
 use self::events::FileEvents;
 use crate::sources::{Definitions, Sources, no_definitions};
 use crate::workload::Workload;
@@ -46,7 +46,7 @@ pub struct Watch {
     read: ReadFiles,
     definitions: Definitions,
     events: FileEvents,
-    develop: Develop,
+    develop: RuleRunner,
 }
 
 impl Watch {
@@ -67,7 +67,7 @@ impl Watch {
             read,
             definitions: definitions.clone(),
             events: FileEvents::start()?,
-            develop: Develop::default(),
+            develop: RuleRunner::default(),
         };
         watch.follow()?;
         watch.develop.remember_sources(definitions);
@@ -77,7 +77,9 @@ impl Watch {
     /// Follows the folders of all definitions, and what `develop.watch` names. Editors replace files, so only the folder
     /// of a file reports all its changes.
     fn follow(&mut self) -> Result<()> {
-        mounted_files(&self.definitions).for_each(|path| self.read.add(path));
+        for path in mounted_files(&self.definitions) {
+            self.read.add(path);
+        }
         for folder in self.read.folders() {
             self.events.follow(&folder, false)?;
         }
@@ -87,7 +89,7 @@ impl Watch {
     /// Brings changes into the cluster, to which `apps` were deployed. Never completes.
     pub async fn run(mut self, apps: Vec<Workload>, services: &MarathonClient, reporter: &dyn Reporter) {
         let mut deployer = Deployer::new(apps, &self.definitions, services, reporter);
-        self.develop.adopt(&self.definitions, &mut deployer).await;
+        self.develop.update_rules(&self.definitions, &mut deployer).await;
         loop {
             tokio::select! {
                 changed = self.events.next() => Box::pin(self.on_changes(&changed, &mut deployer)).await,
@@ -144,7 +146,7 @@ impl Watch {
             Box::pin(prepared.into_apps_for(Some(deployer.services.target()), deployer.reporter)).await?;
         deployer.update(apps, &definitions, rebuilt).await?;
         self.definitions = definitions;
-        self.develop.adopt(&self.definitions, deployer).await;
+        self.develop.update_rules(&self.definitions, deployer).await;
         Ok(())
     }
 }

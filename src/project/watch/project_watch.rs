@@ -1,4 +1,4 @@
-//! `mesita compose watch`: follows what `develop.watch` names, for containers that outlive their tasks. A restart keeps the
+//! `mesita compose watch`: follows what `develop.watch` names, for the containers of a compose project. A restart keeps the
 //! files that were copied into such a container, so nothing has to be remembered or mounted. The compose files are not
 //! followed.
 
@@ -64,7 +64,8 @@ impl ProjectWatch {
     /// # Errors
     /// No service has rules, a rule has a mistake, or the system does not report changes.
     pub(super) fn start(project: &Project, reporter: &dyn Reporter) -> Result<Self> {
-        let (rules, users) = (BTreeMap::new(), BTreeMap::new());
+        let rules = BTreeMap::new();
+        let users = BTreeMap::new();
         let mut watch = Self { rules, users, sources: SourceTree::default(), events: FileEvents::start()? };
         for (name, service) in &project.services {
             let mut rules = rules_of(service)?;
@@ -91,7 +92,9 @@ impl ProjectWatch {
             return Err(error.hint("add rules to `develop.watch` of a service"));
         }
         watch.follow()?;
-        watch.rules.values().flatten().for_each(|rule| watch.sources.add(rule));
+        for rule in watch.rules.values().flatten() {
+            watch.sources.add(rule);
+        }
         Ok(watch)
     }
 
@@ -148,7 +151,9 @@ pub(super) async fn start_command(
     containers: &ProjectContainers,
 ) -> Result<Vec<(OutputStream, Arc<dyn SessionControl>)>> {
     let mut sessions = Vec::new();
-    for container in containers_of(service, containers).await?.iter().filter(|one| one.is_running()) {
+    for container in
+        containers_of(service, containers).await?.iter().filter(|container| container.is_running())
+    {
         let Session { mut input, output, control } =
             containers.enter(&container.id).exec(command_of(command)).await.map_err(start_error)?;
         // An error means that the command has ended.
@@ -196,11 +201,16 @@ fn is_mounted(rule: &WatchRule, service: &Service) -> bool {
         && service.mounts.iter().any(|mount| has_path(&mount.source))
 }
 
+/// Groups the actions of all services by their kind. The files of `sync+restart` are copied like all others.
 fn batch(decided: BTreeMap<String, Actions>) -> WatchBatch {
     let mut batch = WatchBatch::default();
     for (service, Actions { is_rebuilt, is_restarted, copies: mut files, mounts, commands }) in decided {
-        batch.rebuilt.extend(is_rebuilt.then(|| service.clone()));
-        batch.restarted.extend(is_restarted.then(|| service.clone()));
+        if is_rebuilt {
+            batch.rebuilt.push(service.clone());
+        }
+        if is_restarted {
+            batch.restarted.push(service.clone());
+        }
         batch.commands.extend(commands.into_iter().map(|command| (service.clone(), command)));
         files.extend(mounts);
         if !files.is_empty() {

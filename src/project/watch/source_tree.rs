@@ -14,15 +14,15 @@ use super::decide::{FileChange, Rule};
 /// Errors that mean that a path does not exist.
 const ABSENT: [io::ErrorKind; 2] = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
 
-/// The files and folders that rules watch, as they were at the last look.
+/// The files and folders that rules watch, as they were at the last scan.
 #[derive(Default)]
 pub(super) struct SourceTree {
-    known: BTreeMap<PathBuf, Stamp>,
+    known: BTreeMap<PathBuf, Fingerprint>,
 }
 
 /// What tells two versions of an entry apart.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stamp {
+enum Fingerprint {
     Folder { mode: u32 },
     File { inode: u64, bytes: u64, changed: (i64, i64) },
 }
@@ -30,7 +30,7 @@ enum Stamp {
 /// What is at a path and below it.
 #[derive(Default)]
 struct Listing {
-    found: BTreeMap<PathBuf, Stamp>,
+    found: BTreeMap<PathBuf, Fingerprint>,
     /// Paths whose content is unknown, so that nothing below them counts as removed.
     unknown: Vec<PathBuf>,
 }
@@ -38,12 +38,12 @@ struct Listing {
 impl SourceTree {
     /// Remembers what a new rule watches.
     pub(super) fn add(&mut self, rule: &Rule) {
-        for (path, stamp) in Listing::of(&rule.definition().path, &[rule]).found {
-            self.known.entry(path).or_insert(stamp);
+        for (path, fingerprint) in Listing::of(&rule.definition().path, &[rule]).found {
+            self.known.entry(path).or_insert(fingerprint);
         }
     }
 
-    /// What has happened at these paths and below them since the last look.
+    /// What has happened at these paths and below them since the last scan.
     pub(super) fn changes<'a>(
         &mut self,
         paths: impl IntoIterator<Item = &'a PathBuf>,
@@ -65,11 +65,11 @@ impl SourceTree {
                 self.known.remove(&gone);
                 changes.insert(gone, FileChange::Removed);
             }
-            for (own, stamp) in found {
+            for (own, fingerprint) in found {
                 // The times of a file system are too coarse to tell two quick writes apart.
-                let is_reported = own == *path && stamp.change() == FileChange::Written;
-                if self.known.insert(own.clone(), stamp) != Some(stamp) || is_reported {
-                    changes.insert(own, stamp.change());
+                let is_reported = own == *path && fingerprint.change() == FileChange::Written;
+                if self.known.insert(own.clone(), fingerprint) != Some(fingerprint) || is_reported {
+                    changes.insert(own, fingerprint.change());
                 }
             }
         }
@@ -81,14 +81,14 @@ impl SourceTree {
 /// Everything that a rule watches now.
 pub(super) fn everything(rule: &Rule) -> impl Iterator<Item = (PathBuf, FileChange)> + use<> {
     let found = Listing::of(&rule.definition().path, &[rule]).found;
-    found.into_iter().map(|(path, stamp)| (path, stamp.change()))
+    found.into_iter().map(|(path, fingerprint)| (path, fingerprint.change()))
 }
 
 fn is_below_a_rule(path: &Path, rules: &[&Rule]) -> bool {
     rules.iter().map(|rule| &rule.definition().path).any(|root| path != root && path.starts_with(root))
 }
 
-impl Stamp {
+impl Fingerprint {
     fn of(metadata: &Metadata) -> Self {
         if metadata.is_dir() {
             return Self::Folder { mode: metadata.mode() };
@@ -122,11 +122,15 @@ impl Listing {
             let metadata =
                 if leads_to_rule(&path) { fs::metadata(&path) } else { fs::symlink_metadata(&path) };
             let listed = metadata.and_then(|metadata| {
-                listing.found.insert(path.clone(), Stamp::of(&metadata));
-                for entry in metadata.is_dir().then(|| fs::read_dir(&path)).transpose()?.into_iter().flatten()
-                {
+                listing.found.insert(path.clone(), Fingerprint::of(&metadata));
+                if !metadata.is_dir() {
+                    return Ok(());
+                }
+                for entry in fs::read_dir(&path)? {
                     let below = entry?.path();
-                    open.extend(Some(below).filter(|below| rules.iter().any(|rule| rule.reaches(below))));
+                    if rules.iter().any(|rule| rule.reaches(&below)) {
+                        open.push(below);
+                    }
                 }
                 Ok(())
             });

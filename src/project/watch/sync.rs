@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use futures_util::StreamExt as _;
-use mesita_agent::containerizer::{Archive, ExecCommand, Output, RunningTask, Session};
+use mesita_agent::containerizer::{Archive, ContainerError, ExecCommand, Output, RunningTask, Session};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
 use mesita_client::escape::shell_command;
 use mesita_client::services::instances::start_error;
 use mesita_client::{ClientError, Result};
-use mesita_docker::engine::Engine;
 use mesita_docker::engine::owners::{GROUP_PATH, Owner, PASSWD_PATH, is_root, read_entries, read_text};
+use mesita_docker::engine::{Engine, EngineError};
 use tar::EntryType;
 use tokio::io::AsyncWriteExt as _;
 
@@ -46,6 +46,17 @@ pub(super) struct ServiceUser {
     pub(super) image: String,
 }
 
+/// Why it is not known what a container has at a path.
+#[derive(Debug, thiserror::Error)]
+enum InspectError {
+    /// The container does not hand out its files.
+    #[error(transparent)]
+    Container(#[from] ContainerError),
+    /// An archive of its files cannot be read, or its user is not known.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
 /// An entry of the archive.
 struct Entry {
     target: PathBuf,
@@ -56,7 +67,7 @@ struct Entry {
 
 /// What a container has at a path.
 #[derive(Clone, Copy)]
-struct Present {
+struct ExistingEntry {
     is_folder: bool,
     owner: Owner,
 }
@@ -66,9 +77,11 @@ struct ContainerTree<'a> {
     task: &'a dyn RunningTask,
     service: &'a ServiceUser,
     user: Option<Owner>,
-    known: BTreeMap<PathBuf, Option<Present>>,
+    /// `None` for a path that is known not to exist.
+    known: BTreeMap<PathBuf, Option<ExistingEntry>>,
     /// Folders below which nothing exists that is not in `known`.
     complete: BTreeSet<PathBuf>,
+    /// Number of paths for which the container was asked.
     lookups: usize,
 }
 
@@ -85,7 +98,8 @@ pub(super) fn topmost(files: &FileTargets) -> impl Iterator<Item = (&String, &So
 /// # Errors
 /// The container refuses, or something must be deleted and it has no `rm`.
 pub(super) async fn write(task: &dyn RunningTask, files: &FileTargets, service: &ServiceUser) -> Result<()> {
-    let (known, complete) = (BTreeMap::new(), BTreeSet::new());
+    let known = BTreeMap::new();
+    let complete = BTreeSet::new();
     let mut tree = ContainerTree { task, service, user: None, known, complete, lookups: 0 };
     let (removed, entries) = tree.plan(files).await.map_err(ClientError::of)?;
     for paths in removed.chunks(PATHS_PER_REMOVAL) {
@@ -127,8 +141,9 @@ pub(super) async fn run(task: &dyn RunningTask, command: ExecCommand) -> Result<
 
 impl ContainerTree<'_> {
     /// Returns the paths to delete, and the entries of the archive.
-    async fn plan(&mut self, files: &FileTargets) -> Result<(Vec<String>, Vec<Entry>), String> {
-        let (mut removed, mut entries) = (Vec::new(), Vec::new());
+    async fn plan(&mut self, files: &FileTargets) -> Result<(Vec<String>, Vec<Entry>), InspectError> {
+        let mut removed = Vec::new();
+        let mut entries = Vec::new();
         // Each folder comes before its files.
         for (target, source) in topmost(files) {
             let path = Path::new("/").join(target);
@@ -137,28 +152,37 @@ impl ContainerTree<'_> {
                 Source::File(file) => (file, false),
                 Source::Folder(folder) => (folder, true),
                 Source::Absent => {
-                    removed.extend(present.map(|_| target.clone()));
+                    if present.is_some() {
+                        removed.push(target.clone());
+                    }
                     continue;
                 }
             };
             let stays = present.is_some_and(|present| present.is_folder == is_folder);
-            removed.extend(present.filter(|_| !stays).map(|_| target.clone()));
+            if present.is_some() && !stays {
+                removed.push(target.clone());
+            }
             let owner = match present {
                 Some(present) => present.owner,
-                None => self.make_room(&path, &mut entries).await?,
+                None => self.add_parent_folders(&path, &mut entries).await?,
             };
             if is_folder && !stays {
                 self.complete.insert(path.clone());
             }
-            self.known.insert(path.clone(), Some(Present { is_folder, owner }));
+            self.known.insert(path.clone(), Some(ExistingEntry { is_folder, owner }));
             entries.push(Entry { target: path, source: Some(source.clone()), owner });
         }
         Ok((removed, entries))
     }
 
     /// Adds the folders that are missing above a new path. Returns the owner of new entries there.
-    async fn make_room(&mut self, path: &Path, entries: &mut Vec<Entry>) -> Result<Owner, String> {
-        let (mut missing, mut owner) = (Vec::new(), Owner::default());
+    async fn add_parent_folders(
+        &mut self,
+        path: &Path,
+        entries: &mut Vec<Entry>,
+    ) -> Result<Owner, InspectError> {
+        let mut missing = Vec::new();
+        let mut owner = Owner::default();
         for above in path.ancestors().skip(1).filter(|above| above.parent().is_some()) {
             if let Some(present) = self.find(above).await? {
                 owner = present.owner;
@@ -170,7 +194,7 @@ impl ContainerTree<'_> {
             owner = self.user().await?;
         }
         for folder in missing.into_iter().rev() {
-            self.known.insert(folder.to_owned(), Some(Present { is_folder: true, owner }));
+            self.known.insert(folder.to_owned(), Some(ExistingEntry { is_folder: true, owner }));
             self.complete.insert(folder.to_owned());
             entries.push(Entry { target: folder.to_owned(), source: None, owner });
         }
@@ -178,11 +202,13 @@ impl ContainerTree<'_> {
     }
 
     /// What the container has at a path.
-    async fn find(&mut self, path: &Path) -> Result<Option<Present>, String> {
+    async fn find(&mut self, path: &Path) -> Result<Option<ExistingEntry>, InspectError> {
         if !self.is_known(path) {
             self.lookups += 1;
             let folder = path.parent().filter(|folder| folder.parent().is_some());
-            if let Some(folder) = folder.filter(|_| self.lookups > MAX_SINGLE_LOOKUPS) {
+            if self.lookups > MAX_SINGLE_LOOKUPS
+                && let Some(folder) = folder
+            {
                 self.read(folder, usize::MAX).await?;
             }
         }
@@ -198,7 +224,7 @@ impl ContainerTree<'_> {
     }
 
     /// Reads the first entries of the archive of a path.
-    async fn read(&mut self, path: &Path, max_entries: usize) -> Result<(), String> {
+    async fn read(&mut self, path: &Path, max_entries: usize) -> Result<(), InspectError> {
         let Some(archive) = self.archive_of(&path.to_string_lossy()).await? else {
             self.known.insert(path.to_owned(), None);
             self.complete.insert(path.to_owned());
@@ -207,9 +233,9 @@ impl ContainerTree<'_> {
         let listed = read_entries(archive, move |entries| {
             let listed = entries.take(max_entries).map(|entry| {
                 let entry = entry?;
-                let (is_folder, owner) =
-                    (entry.header().entry_type().is_dir(), Owner::of_entry(entry.header())?);
-                Ok((Path::new("/").join(entry.path()?), Present { is_folder, owner }))
+                let is_folder = entry.header().entry_type().is_dir();
+                let owner = Owner::of_entry(entry.header())?;
+                Ok((Path::new("/").join(entry.path()?), ExistingEntry { is_folder, owner }))
             });
             listed.collect::<io::Result<Vec<_>>>()
         });
@@ -226,15 +252,15 @@ impl ContainerTree<'_> {
         Ok(())
     }
 
-    async fn archive_of(&self, path: &str) -> Result<Option<Archive>, String> {
+    async fn archive_of(&self, path: &str) -> Result<Option<Archive>, InspectError> {
         match self.task.file_kind(path).await? {
-            Some(_) => self.task.read_files(path).await.map(Some).map_err(|error| error.to_string()),
+            Some(_) => Ok(Some(self.task.read_files(path).await?)),
             None => Ok(None),
         }
     }
 
     /// The user of the service.
-    async fn user(&mut self) -> Result<Owner, String> {
+    async fn user(&mut self) -> Result<Owner, InspectError> {
         if let Some(user) = self.user {
             return Ok(user);
         }
@@ -242,13 +268,17 @@ impl ContainerTree<'_> {
         if is_root(&user) {
             return Ok(*self.user.insert(Owner::default()));
         }
-        let mut texts = [String::new(), String::new()];
-        for (text, path) in texts.iter_mut().zip([PASSWD_PATH, GROUP_PATH]) {
-            if let Some(archive) = self.archive_of(path).await? {
-                *text = read_text(archive).await?;
-            }
+        let users = self.text_of(PASSWD_PATH).await?;
+        let groups = self.text_of(GROUP_PATH).await?;
+        Ok(*self.user.insert(Owner::resolve(&user, &users, &groups)?))
+    }
+
+    /// The content of a text file in the container. Empty if there is no such file.
+    async fn text_of(&self, path: &str) -> Result<String, InspectError> {
+        match self.archive_of(path).await? {
+            Some(archive) => Ok(read_text(archive).await?),
+            None => Ok(String::new()),
         }
-        Ok(*self.user.insert(Owner::resolve(&user, &texts[0], &texts[1])?))
     }
 }
 
@@ -265,13 +295,10 @@ fn pack(entries: &[Entry]) -> io::Result<File> {
             archive.append_data(&mut header, name, io::empty())?;
             continue;
         };
-        match add(&mut archive, source, name, *owner) {
-            Err(error)
-                if ![io::ErrorKind::NotFound, io::ErrorKind::NotADirectory].contains(&error.kind()) =>
-            {
-                return Err(io::Error::new(error.kind(), format!("{}: {error}", source.display())));
-            }
-            _ => {}
+        if let Err(error) = add(&mut archive, source, name, *owner)
+            && !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+        {
+            return Err(io::Error::new(error.kind(), format!("{}: {error}", source.display())));
         }
     }
     let mut file = archive.into_inner()?.into_inner()?;
@@ -279,6 +306,7 @@ fn pack(entries: &[Entry]) -> io::Result<File> {
     Ok(file)
 }
 
+/// Appends one file, link or empty folder of this machine to the archive.
 fn add(
     archive: &mut tar::Builder<BufWriter<File>>,
     source: &Path,

@@ -1,4 +1,5 @@
-//! Carries out what [`ProjectWatch`] finds: builds images, copies files, restarts services and runs commands.
+//! The loop of `mesita compose watch`. For the changed files that [`ProjectWatch`] finds, it
+//! builds images, copies files, restarts services and runs commands.
 
 use std::convert::Infallible;
 
@@ -57,9 +58,14 @@ impl<'a> Watcher<'a> {
     /// Builds and starts the `named` services.
     pub async fn start_services(&self, mut loaded: Loaded, named: Vec<String>) -> Result<()> {
         // The images must have the changes from before this command.
-        let developed =
-            loaded.project.services.values_mut().filter(|one| one.build.is_some() && !one.watch.is_empty());
-        developed.for_each(|service| service.pull_policy = PullPolicy::Build);
+        let developed = loaded
+            .project
+            .services
+            .values_mut()
+            .filter(|service| service.build.is_some() && !service.watch.is_empty());
+        for service in developed {
+            service.pull_policy = PullPolicy::Build;
+        }
         Box::pin(self.display.prepare(loaded, options(named, Recreate::IfChanged)).await?.run()).await
     }
 
@@ -76,6 +82,7 @@ impl<'a> Watcher<'a> {
             let rebuilt = Box::pin(self.rebuild(&batch.rebuilt)).await;
             let updated = Box::pin(self.update(&batch)).await;
             for error in [rebuilt, updated].into_iter().filter_map(Result::err) {
+                // The reader of the output has closed its pipe.
                 if error.is_quiet() {
                     return Err(error);
                 }
@@ -88,7 +95,8 @@ impl<'a> Watcher<'a> {
     /// Copies files, restarts services and runs commands.
     async fn update(&self, batch: &WatchBatch) -> Result<()> {
         for changed in &batch.synced {
-            let (service, count) = (&changed.service, changed.count());
+            let service = &changed.service;
+            let count = changed.count();
             self.display.say(format!("Syncing service {service:?} after {count} changes were detected"))?;
             self.files.sync(changed, &self.engine).await?;
         }
@@ -135,7 +143,9 @@ impl<'a> Watcher<'a> {
         let options = ApplyOptions { ignores_orphans: true, ..options(services.to_vec(), Recreate::Always) };
         let mut prepared = self.display.prepare(loaded, options).await?;
         self.display.say(format!("service(s) {} successfully built", listed(services)))?;
-        prepared.apply.services.iter_mut().for_each(|service| service.stays_completed = true);
+        for service in &mut prepared.apply.services {
+            service.stays_completed = true;
+        }
         Box::pin(prepared.run()).await?;
         if self.prunes {
             prune(earlier, &self.engine).await;
@@ -147,7 +157,8 @@ impl<'a> Watcher<'a> {
 /// The options that start the `named` services, and replace no container of their dependencies.
 fn options(named: Vec<String>, recreate: Recreate) -> ApplyOptions {
     let mut options = ApplyOptions::default();
-    (options.release.named, options.release.recreate) = (named, recreate);
+    options.release.named = named;
+    options.release.recreate = recreate;
     options.release.recreate_dependencies = Recreate::Never;
     options
 }

@@ -74,7 +74,7 @@ impl DeploymentFailure {
             }
             Self::Undone(message) => ClientError::with(Exit::DeploymentFailed, message)
                 .hint("another change took its place or cancelled it; `mesita ps` shows what runs now"),
-            Self::TimedOut => late(services, change, timeout).await,
+            Self::TimedOut => timeout_error(services, change, timeout).await,
         }
     }
 
@@ -181,7 +181,8 @@ async fn primary_lines(services: &MarathonClient, changed: &[Service]) -> String
     }
 }
 
-async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> ClientError {
+/// The error for a deployment that has run out of time. It explains the service that holds the others up.
+async fn timeout_error(services: &MarathonClient, change: &Change, timeout: Duration) -> ClientError {
     let found = changed_services(services, change).await;
     let unsettled = found.iter().filter(|service| !service.is_settled());
     let unsettled: Vec<_> = unsettled.map(|service| (service.id.as_str(), service.is_up_to_date())).collect();
@@ -212,7 +213,8 @@ async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> 
 /// The service that holds a deployment up. `unsettled` has the IDs of its services, and whether each is up to date. A
 /// service that is not in the present step of the deployment only waits for the others.
 fn stuck_service<'a>(unsettled: &[(&'a str, bool)], deployment: Option<&Deployment>) -> Option<&'a str> {
-    let is_current = |id: &str| deployment.is_some_and(|one| one.current.iter().any(|own| own == id));
+    let is_current =
+        |id: &str| deployment.is_some_and(|deployment| deployment.current.iter().any(|own| own == id));
     let stuck = unsettled.iter().min_by_key(|(id, is_up_to_date)| (*is_up_to_date, !is_current(id)));
     stuck.map(|(id, _)| *id)
 }

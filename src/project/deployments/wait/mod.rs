@@ -1,4 +1,7 @@
 //! Waits for changes of services. `verdict` follows a release, `v2` judges all other changes, and `progress` shows both.
+//!
+//! A *release* is a numbered change of a compose project, on which the cluster gives a verdict. A *monitored* release must also stay
+//! healthy for a while, and the cluster may roll it back. A service is *settled* if it runs as it should and no deployment changes it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use mesita_client::{Reporter, Result};
 
 pub use self::failure::DeploymentFailure;
 use self::progress::{Progress, ProgressStyle};
+use self::v2::OnCrashLoop;
 
 mod failure;
 mod primaries;
@@ -37,7 +41,7 @@ pub async fn settled(
         return Box::pin(verdict::follow_monitored(services, change, release, reporter)).await;
     }
     let style = ProgressStyle::Lines(reporter.progress());
-    until_error(Progress::new(services, change, style, reporter), timeout).await
+    wait_and_explain(Progress::new(services, change, style, reporter), timeout).await
 }
 
 /// Waits for the verdict on a rollback, and shows the progress of the services that it changes.
@@ -67,7 +71,7 @@ pub(crate) async fn settled_silently(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<()> {
-    until_error(Progress::new(services, change, ProgressStyle::Hidden, reporter), timeout).await
+    wait_and_explain(Progress::new(services, change, ProgressStyle::Hidden, reporter), timeout).await
 }
 
 /// Like [`settled`], but returns a failure that the caller can explain. It waits until the timeout even if tasks end
@@ -81,8 +85,12 @@ pub async fn with_progress(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), DeploymentFailure> {
-    wait(Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter), timeout, true)
-        .await
+    wait(
+        Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter),
+        timeout,
+        OnCrashLoop::KeepWaiting,
+    )
+    .await
 }
 
 /// Like [`with_progress`], but prints only what services wait for. The caller shows their output.
@@ -102,7 +110,7 @@ pub async fn with_reasons(
     let mut change = change.clone();
     loop {
         let progress = Progress::new(services, &change, ProgressStyle::Reasons(BTreeSet::new()), reporter);
-        let error = match wait(progress, timeout, true).await {
+        let error = match wait(progress, timeout, OnCrashLoop::KeepWaiting).await {
             Err(DeploymentFailure::NotPlaceable { service, reason, remedy }) => {
                 failure::not_placeable(services, &service, &reason, remedy)
             }
@@ -117,24 +125,26 @@ pub async fn with_reasons(
     }
 }
 
-async fn until_error(progress: Progress<'_>, timeout: Duration) -> Result<()> {
+/// Waits, and turns a failure into the error of a command whose cluster keeps running.
+async fn wait_and_explain(progress: Progress<'_>, timeout: Duration) -> Result<()> {
     let services = progress.services;
     let change = progress.change;
-    let Err(failure) = wait(progress, timeout, false).await else { return Ok(()) };
+    let Err(failure) = wait(progress, timeout, OnCrashLoop::Fail).await else { return Ok(()) };
     Err(Box::pin(failure.in_running_cluster(services, change, timeout)).await)
 }
 
+/// Waits for the verdict on an unmonitored release, or else for the services themselves, until the timeout.
 async fn wait(
     mut progress: Progress<'_>,
     timeout: Duration,
-    is_patient: bool,
+    on_crash_loop: OnCrashLoop,
 ) -> Result<(), DeploymentFailure> {
     let services = progress.services;
     let change = progress.change;
     let waiting = Box::pin(async {
         match change.release.as_ref().filter(|release| release.monitor.is_none()) {
-            Some(release) => verdict::follow(&mut progress, release, is_patient).await,
-            None => v2::stable(&mut progress, is_patient).await,
+            Some(release) => verdict::follow(&mut progress, release, on_crash_loop).await,
+            None => v2::stable(&mut progress, on_crash_loop).await,
         }
     });
     // The timeout is for the start of the services.

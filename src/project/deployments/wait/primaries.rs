@@ -13,8 +13,9 @@ pub(super) async fn problems(
     services: &MarathonClient,
     changed: &[Service],
 ) -> Result<BTreeMap<String, String>> {
-    let has_role =
-        |one: &&Service| one.instances > 0 && one.replica.as_ref().is_some_and(|replica| replica.has_primary);
+    let has_role = |service: &&Service| {
+        service.instances > 0 && service.replica.as_ref().is_some_and(|replica| replica.has_primary)
+    };
     let ids: Vec<&str> = changed.iter().filter(has_role).filter_map(Service::replica_set_id).collect();
     if ids.is_empty() {
         return Ok(BTreeMap::new());

@@ -31,11 +31,28 @@ pub(super) enum ProgressStyle {
     Hidden,
 }
 
+/// When an update also asks the cluster why services are not ready, which takes a request for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Explain {
+    /// Once in [`ROUNDS_PER_EXPLANATION`] updates.
+    Periodically,
+    /// Also at once when the deployment has ended. This is for a release that is known to have failed.
+    AlsoAfterDeployment,
+}
+
+/// What a service waits for.
+struct WaitReason {
+    text: String,
+    /// Its progress line at that time. With another line, it waits for something else.
+    progress: String,
+}
+
 /// Follows the services of a change.
 pub(super) struct Progress<'a> {
     pub(super) services: &'a MarathonClient,
     pub(super) change: &'a Change,
     pub(super) reporter: &'a dyn Reporter,
+    /// The services that ran to completion last time, and are expected to end again.
     pub(super) reruns: Reruns,
     /// False once the cluster has judged the roles of replicas.
     pub(super) awaits_primaries: bool,
@@ -45,8 +62,8 @@ pub(super) struct Progress<'a> {
     round: u32,
     /// The name of each service in its line. A service that is gone keeps the name that it had.
     names: BTreeMap<&'a str, String>,
-    /// What each service waits for, and its state at that time. In another state, it waits for something else.
-    reasons: BTreeMap<String, (String, String)>,
+    /// By the ID of the service.
+    reasons: BTreeMap<String, WaitReason>,
 }
 
 /// The state of a change at one moment.
@@ -92,24 +109,32 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Asks for the state, and shows it. If the change `has_failed`, the end of its deployment brings explanations at once.
-    pub(super) async fn update(&mut self, has_failed: bool) -> Result<ChangeState> {
-        let (services, change, project) = (self.services, self.change, self.services.project());
+    /// Asks for the state, and shows it.
+    pub(super) async fn update(&mut self, explain: Explain) -> Result<ChangeState> {
+        let services = self.services;
+        let change = self.change;
+        let project = self.services.project();
         self.round += 1;
-        let is_deploying = services.deployments().await?.iter().any(|one| one.id == change.deployment);
-        let is_explained = self.round.is_multiple_of(ROUNDS_PER_EXPLANATION) || has_failed && !is_deploying;
+        let is_deploying =
+            services.deployments().await?.iter().any(|deployment| deployment.id == change.deployment);
+        let is_explained = self.round.is_multiple_of(ROUNDS_PER_EXPLANATION)
+            || (explain == Explain::AlsoAfterDeployment && !is_deploying);
         let mut state =
             ChangeState { is_deploying, is_explained, is_settled: !is_deploying, ..Default::default() };
         let requests = Vec::from_iter(change.wanted.iter().map(|(id, _)| services.find(id)));
         let list: Vec<_> = stream::iter(requests).buffered(PARALLEL_REQUESTS).try_collect().await?;
-        let (mut undone, mut failures) = (String::new(), Vec::new());
+        let mut undone = String::new();
+        let mut failures = Vec::new();
         let replicas: Vec<Service> =
-            list.iter().flatten().filter(|one| one.replica.is_some()).cloned().collect();
+            list.iter().flatten().filter(|service| service.replica.is_some()).cloned().collect();
         for ((id, wanted), found) in change.wanted.iter().zip(list) {
-            let name =
-                found.as_ref().map_or_else(|| short_service(id, project), |one| one.short_name(project));
+            let name = found
+                .as_ref()
+                .map_or_else(|| short_service(id, project), |service| service.short_name(project));
             let name = self.names.entry(id).or_insert_with(|| name.to_owned()).clone();
-            undone.extend(difference(found.as_ref(), wanted).map(|what| format!("\n  {name}: {what}")));
+            if let Some(what) = difference(found.as_ref(), wanted) {
+                undone += &format!("\n  {name}: {what}");
+            }
             let Some(mut service) = found else {
                 self.show(&name, "stopping");
                 continue;
@@ -117,12 +142,13 @@ impl<'a> Progress<'a> {
             self.reruns.hold(&mut service, &name, is_deploying, self.reporter);
             // If the new instances fail for good, the deployment ends and the old ones run on.
             let is_outdated = !is_deploying && service.is_outdated();
-            if is_outdated || is_explained && !service.is_settled() {
+            if is_outdated || (is_explained && !service.is_settled()) {
                 let explanation = services.explanation(id).await?;
                 // A service may only wait for another one that has failed, which says more.
                 let only_waits = !is_outdated && explanation.ended.is_empty();
-                failures
-                    .extend(start_failure(&explanation, is_outdated, project).map(|one| (only_waits, one)));
+                if let Some(failure) = start_failure(&explanation, is_outdated, project) {
+                    failures.push((only_waits, failure));
+                }
                 self.note_reason(&name, &service, &explanation);
                 state.explanations.push(explanation);
             }
@@ -132,9 +158,12 @@ impl<'a> Progress<'a> {
         if state.is_settled {
             state.is_settled = self.check_primaries(&replicas, is_explained).await?;
         }
-        state.blocked = failures.into_iter().min_by_key(|(only_waits, _)| *only_waits).map(|(_, one)| one);
-        let message = format!("the deployment {} ended without success{undone}", change.deployment);
-        state.undone = (!is_deploying && !undone.is_empty()).then_some(DeploymentFailure::Undone(message));
+        state.blocked =
+            failures.into_iter().min_by_key(|(only_waits, _)| *only_waits).map(|(_, failure)| failure);
+        if !is_deploying && !undone.is_empty() {
+            let message = format!("the deployment {} ended without success{undone}", change.deployment);
+            state.undone = Some(DeploymentFailure::Undone(message));
+        }
         Ok(state)
     }
 
@@ -148,7 +177,10 @@ impl<'a> Progress<'a> {
             self.without_primary.remove(&name);
             self.show(&name, "has its primary");
         }
-        for (name, problem) in problems.iter().filter(|_| is_explained) {
+        if !is_explained {
+            return Ok(problems.is_empty());
+        }
+        for (name, problem) in &problems {
             self.without_primary.insert(name.clone());
             self.show(name, &format!("waiting: {problem}"));
             let line = format!("{name}: {problem}");
@@ -161,32 +193,35 @@ impl<'a> Progress<'a> {
         Ok(problems.is_empty())
     }
 
+    /// Remembers what a service waits for. The style `Reasons` prints a reason once two explanations in a row have given it.
     fn note_reason(&mut self, name: &str, service: &Service, explanation: &Explanation) {
         let earlier = self.reasons.remove(&service.id);
         let Some(reason) = shown_reason(explanation, service, self.services.project()) else { return };
         let line = format!("{name}: {reason}");
         // The output already shows tasks that end again and again.
         if let ProgressStyle::Reasons(shown) = &mut self.style
-            && earlier.is_some_and(|(earlier, _)| earlier == reason)
+            && earlier.is_some_and(|earlier| earlier.text == reason)
             && explanation.recent_ends == 0
             && explanation.blocked.is_none()
             && shown.insert(line.clone())
         {
             self.reporter.note(&line);
         }
-        self.reasons.insert(service.id.clone(), (reason, text_of(service)));
+        self.reasons.insert(service.id.clone(), WaitReason { text: reason, progress: text_of(service) });
     }
 
     fn show_service(&mut self, name: &str, service: &Service) {
         let text = text_of(service);
         // An earlier failure says nothing about a service that is ready or being stopped.
         let is_missing = service.instances > 0 && !service.is_up_to_date();
-        match self.reasons.get(&service.id).filter(|(_, then)| is_missing && *then == text) {
-            Some((reason, _)) => self.show(name, &format!("{text}; {reason}")),
-            None if service.is_job => self.show(name, "scheduled"),
+        match self.reasons.get(&service.id) {
+            Some(reason) if is_missing && reason.progress == text => {
+                self.show(name, &format!("{text}; {}", reason.text))
+            }
+            _ if service.is_job => self.show(name, "scheduled"),
             // The command that stops a service reports its end.
-            None if service.instances == 0 && service.is_settled() => {}
-            None => self.show(name, &text),
+            _ if service.instances == 0 && service.is_settled() => {}
+            _ => self.show(name, &text),
         }
     }
 
@@ -200,10 +235,12 @@ impl<'a> Progress<'a> {
 /// What a progress line says about a service that is not ready. If tasks fail in the same way again and again, the line
 /// stays the same: unlike the reason of the cluster, the message of a failure has no time.
 fn shown_reason(explanation: &Explanation, service: &Service, project: Option<&str>) -> Option<String> {
-    match service.failure_message().filter(|_| explanation.recent_ends != 0) {
-        Some(message) => Some(format!("its last task failed: {message}")),
-        None => Some(with_short_names(explanation.reasons.last()?, project)),
+    if explanation.recent_ends != 0
+        && let Some(message) = service.failure_message()
+    {
+        return Some(format!("its last task failed: {message}"));
     }
+    Some(with_short_names(explanation.reasons.last()?, project))
 }
 
 /// The failure of a service, if its explanation says that it cannot start until the user acts.
@@ -230,8 +267,10 @@ fn difference(found: Option<&Service>, wanted: &Wanted) -> Option<String> {
         (None, Wanted::Absent) => None,
         (None, Wanted::Versions(_)) => Some("it was removed meanwhile".to_owned()),
         (Some(_), Wanted::Absent) => Some("it still exists, or was created again".to_owned()),
-        (Some(service), Wanted::Versions(versions)) => (!versions.contains(&service.version))
-            .then(|| format!("its version is {}, not the one that was deployed", service.version)),
+        (Some(service), Wanted::Versions(versions)) if versions.contains(&service.version) => None,
+        (Some(service), Wanted::Versions(_)) => {
+            Some(format!("its version is {}, not the one that was deployed", service.version))
+        }
     }
 }
 
@@ -250,7 +289,8 @@ mod tests {
         let explanation = json!({ "blocked": "/notes/db failed (exit status 1)", "remedy": null });
         let failure = |is_outdated| start_failure(&of_web(&explanation), is_outdated, Some("notes"));
         let blocked = |reason: &str| {
-            let (service, reason) = ("/notes/web".to_owned(), reason.to_owned());
+            let service = "/notes/web".to_owned();
+            let reason = reason.to_owned();
             Some(DeploymentFailure::Blocked { service, reason })
         };
         assert_eq!(failure(false), blocked("db failed (exit status 1)"));

@@ -29,6 +29,7 @@ pub(super) async fn expiry(services: &MarathonClient, change: &Change, timeout: 
             Ok(Ok(stopping)) => stopping,
             Ok(Err(_)) | Err(_) => StoppingTasks::new(),
         };
+        // The clock stands still while one of these tasks is within its grace period.
         used = clock.read(&stopping, Mono::from_start(start.elapsed()));
     }
 }

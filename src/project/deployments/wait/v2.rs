@@ -1,73 +1,135 @@
 //! Judges a change for which the cluster has no verdict: one of Marathon's files, or one in a cluster of an earlier version.
-//! For releases, `controllers` has the same rules in its module `probation`.
+//! This module polls Marathon's `/v2` instead. For releases, `mesita_controllers` applies the same rules in the cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use mesita_api::marathon::Explanation;
 use mesita_api::projects::crash_loop::{CRASH_LOOP, MAX_EARLY_CRASHES, MAX_ENDS, MIN_RUN_AFTER_CRASH};
-use mesita_client::services::client::Wanted;
+use mesita_client::services::client::{Change, MarathonClient, Wanted};
 use mesita_client::services::names::with_short_names;
+use tokio::time::{Instant, sleep};
 
 use super::failure::DeploymentFailure;
-use super::progress::{POLL_INTERVAL, Progress};
+use super::progress::{Explain, POLL_INTERVAL, Progress};
 
-/// Waits until the deployment has ended and its services run. A wait that `is_patient` outlasts crash loops.
-pub(super) async fn settled(progress: &mut Progress<'_>, is_patient: bool) -> Result<(), DeploymentFailure> {
-    let (mut ends_before, project) = (BTreeMap::new(), progress.services.project());
+/// What a wait does if the tasks of a service end again and again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnCrashLoop {
+    Fail,
+    KeepWaiting,
+}
+
+/// The number of tasks that have ended recently, by the ID of their service.
+type EndCounts = BTreeMap<String, u32>;
+
+/// Waits until the deployment has ended and its services run.
+pub(super) async fn settled(
+    progress: &mut Progress<'_>,
+    on_crash_loop: OnCrashLoop,
+) -> Result<(), DeploymentFailure> {
+    let project = progress.services.project();
+    let mut ends_before = EndCounts::new();
     loop {
-        let state = progress.update(false).await?;
-        let crashes = state.explanations.iter().find_map(|one| crash_loop(one, &mut ends_before, project));
-        match state.blocked.or_else(|| crashes.filter(|_| !is_patient)).or(state.undone) {
-            Some(failure) => return Err(failure),
-            None if state.is_settled => return Ok(()),
-            None => tokio::time::sleep(POLL_INTERVAL).await,
+        let state = progress.update(Explain::Periodically).await?;
+        if let Some(failure) = state.blocked {
+            return Err(failure);
         }
+        if on_crash_loop == OnCrashLoop::Fail {
+            for explanation in &state.explanations {
+                if let Some(failure) = crash_loop(explanation, &mut ends_before, project) {
+                    return Err(failure);
+                }
+            }
+        }
+        if let Some(failure) = state.undone {
+            return Err(failure);
+        }
+        if state.is_settled {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Like [`settled`], but changed services without a health check must also run for the time that the change names.
-pub(super) async fn stable(progress: &mut Progress<'_>, is_patient: bool) -> Result<(), DeploymentFailure> {
-    let (services, change, mut ends) = (progress.services, progress.change, BTreeMap::new());
-    for (id, wanted) in change.wanted.iter().filter(|_| !change.min_run.is_zero()) {
+pub(super) async fn stable(
+    progress: &mut Progress<'_>,
+    on_crash_loop: OnCrashLoop,
+) -> Result<(), DeploymentFailure> {
+    let mut ends = ends_of_unchecked_services(progress.services, progress.change).await?;
+    let mut period = progress.change.min_run;
+    let mut crashes = 0;
+    loop {
+        settled(progress, on_crash_loop).await?;
+        let crashed = next_crash(progress.services, &mut ends, period, progress.change.min_run).await?;
+        let Some(service) = crashed else { return Ok(()) };
+        crashes += 1;
+        if crashes >= MAX_EARLY_CRASHES {
+            return Err(DeploymentFailure::Blocked { service, reason: CRASH_LOOP.to_owned() });
+        }
+        period = MIN_RUN_AFTER_CRASH;
+    }
+}
+
+/// The counts of the changed services that have no health check. Empty if the change asks for no minimum run time.
+async fn ends_of_unchecked_services(
+    services: &MarathonClient,
+    change: &Change,
+) -> Result<EndCounts, DeploymentFailure> {
+    let mut ends = EndCounts::new();
+    if change.min_run.is_zero() {
+        return Ok(ends);
+    }
+    for (id, wanted) in &change.wanted {
         let Wanted::Versions(versions) = wanted else { continue };
-        let found = services.find(id).await?;
-        if found.is_some_and(|service| !service.has_checks && versions.first() == Some(&service.version)) {
-            ends.insert(id, services.explanation(id).await?.recent_ends);
+        let Some(service) = services.find(id).await? else { continue };
+        // The first version is the new one. An unchanged service keeps the other.
+        if !service.has_checks && versions.first() == Some(&service.version) {
+            ends.insert(id.clone(), services.explanation(id).await?.recent_ends);
         }
     }
+    Ok(ends)
+}
+
+/// Polls the services in `ends` for a `period`, and updates their counts. Returns early with a service whose task has ended.
+async fn next_crash(
+    services: &MarathonClient,
+    ends: &mut EndCounts,
+    period: Duration,
+    interval: Duration,
+) -> Result<Option<String>, DeploymentFailure> {
+    let deadline = Instant::now() + period;
     let mut crashed = None;
-    for _ in 0..MAX_EARLY_CRASHES {
-        settled(progress, is_patient).await?;
-        let end =
-            tokio::time::Instant::now() + crashed.take().map_or(change.min_run, |_| MIN_RUN_AFTER_CRASH);
-        while crashed.is_none() {
-            if ends.is_empty() || tokio::time::Instant::now() >= end {
-                return Ok(());
+    while crashed.is_none() && !ends.is_empty() && Instant::now() < deadline {
+        sleep(interval).await;
+        for (id, count) in ends.iter_mut() {
+            let new_count = services.explanation(id).await?.recent_ends;
+            if new_count > *count {
+                crashed = Some(id.clone());
             }
-            tokio::time::sleep(change.min_run).await;
-            for (id, before) in &mut ends {
-                let now = services.explanation(id).await?.recent_ends;
-                crashed = (now > std::mem::replace(before, now)).then_some(*id).or(crashed);
-            }
+            *count = new_count;
         }
     }
-    Err(DeploymentFailure::Blocked {
-        service: crashed.cloned().unwrap_or_default(),
-        reason: CRASH_LOOP.to_owned(),
-    })
+    Ok(crashed)
 }
 
 /// The failure of a service whose tasks have ended too often since its first explanation.
 fn crash_loop(
     explanation: &Explanation,
-    ends_before: &mut BTreeMap<String, u32>,
+    ends_before: &mut EndCounts,
     project: Option<&str>,
 ) -> Option<DeploymentFailure> {
     let Explanation { id, recent_ends, reasons, .. } = explanation;
     let before = *ends_before.entry(id.clone()).or_insert(*recent_ends);
-    let cause = reasons.last().map(|reason| format!("; {}", with_short_names(reason, project)));
-    let (service, reason) = (id.clone(), format!("{CRASH_LOOP}{}", cause.unwrap_or_default()));
-    (recent_ends.saturating_sub(before) >= MAX_ENDS).then_some(DeploymentFailure::Blocked { service, reason })
+    if recent_ends.saturating_sub(before) < MAX_ENDS {
+        return None;
+    }
+    let reason = match reasons.last() {
+        Some(cause) => format!("{CRASH_LOOP}; {}", with_short_names(cause, project)),
+        None => CRASH_LOOP.to_owned(),
+    };
+    Some(DeploymentFailure::Blocked { service: id.clone(), reason })
 }
 
 #[cfg(test)]
@@ -78,14 +140,15 @@ mod tests {
     fn a_wait_ends_when_tasks_end_too_often() {
         let mut ends_before = BTreeMap::new();
         let mut check = |recent_ends| {
-            let (id, reasons) =
-                ("/notes/web".to_owned(), vec!["it is late".to_owned(), "no disk".to_owned()]);
+            let id = "/notes/web".to_owned();
+            let reasons = vec!["it is late".to_owned(), "no disk".to_owned()];
             let explanation = Explanation { id, recent_ends, reasons, ..Explanation::default() };
             crash_loop(&explanation, &mut ends_before, Some("notes"))
         };
         assert_eq!(check(70), None, "earlier ends do not count");
         assert_eq!(check(79), None);
-        let (service, reason) = ("/notes/web".to_owned(), format!("{CRASH_LOOP}; no disk"));
+        let service = "/notes/web".to_owned();
+        let reason = format!("{CRASH_LOOP}; no disk");
         assert_eq!(check(80), Some(DeploymentFailure::Blocked { service, reason }));
     }
 }

@@ -1,4 +1,5 @@
-//! Waits for the verdict on a release. The cluster decides whether it has failed, and rolls a monitored one back.
+//! Waits for the verdict on a release, which is a numbered change of a compose project. The cluster decides whether it has failed.
+//! A *monitored* release must also stay healthy for a while, and the cluster may roll it back.
 
 use mesita_api::projects::{FailureCause, Release, ReleaseFailure, Verdict};
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
@@ -8,24 +9,26 @@ use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
 
 use super::failure::DeploymentFailure;
-use super::progress::{POLL_INTERVAL, Progress, ProgressStyle};
-use super::v2;
+use super::progress::{Explain, POLL_INTERVAL, Progress, ProgressStyle};
+use super::v2::{self, OnCrashLoop};
 use crate::deployments::explanation;
 
 /// Shows the progress of a release until it has a verdict. If that leaves open what becomes of the services, the wait goes on
-/// without it: a later release may have the same definitions, the user may have removed the cause of a failure, and a wait that
-/// `is_patient` outlasts crash loops.
+/// without it: a later release may have the same definitions, the user may have removed the cause of a failure, and a crash loop
+/// may end.
 pub(super) async fn follow(
     progress: &mut Progress<'_>,
     release: &AwaitedRelease,
-    is_patient: bool,
+    on_crash_loop: OnCrashLoop,
 ) -> Result<(), DeploymentFailure> {
     let client = ProjectClient::new(progress.services.target(), &release.project)?;
     let mut ending = Box::pin(ended_release(&client, release.number));
     let verdict = loop {
-        match tokio::time::timeout(POLL_INTERVAL, &mut ending).await {
-            Ok(ended) => break ended?.verdict,
-            Err(_) => progress.update(false).await?.undone.map_or(Ok(()), Err)?,
+        if let Ok(ended) = tokio::time::timeout(POLL_INTERVAL, &mut ending).await {
+            break ended?.verdict;
+        }
+        if let Some(failure) = progress.update(Explain::Periodically).await?.undone {
+            return Err(failure);
         }
     };
     match verdict {
@@ -43,32 +46,40 @@ pub(super) async fn follow(
         Some(Verdict::Failed(failure)) if failure.cause == FailureCause::NotRemoved => {
             progress.reporter.warning(&failure.message)
         }
-        Some(Verdict::Failed(failure)) if failure.cause == FailureCause::CrashLoop && !is_patient => {
+        Some(Verdict::Failed(failure))
+            if failure.cause == FailureCause::CrashLoop && on_crash_loop == OnCrashLoop::Fail =>
+        {
             let service = app_id(&release.project, &failure.service);
             return Err(DeploymentFailure::Blocked { service, reason: failure.message });
         }
         Some(Verdict::Failed(_)) => {
             explained_failure(progress).await?;
-            return v2::stable(progress, is_patient).await;
+            return v2::stable(progress, on_crash_loop).await;
         }
-        _ => return v2::stable(progress, is_patient).await,
+        Some(Verdict::Superseded) | None => return v2::stable(progress, on_crash_loop).await,
     }
     progress.reruns.expire();
     // A request to `/v2` can cancel the deployment of a release. And the next deployment must wait for the end of this one.
-    let state = progress.update(false).await?;
+    let state = progress.update(Explain::Periodically).await?;
     if state.is_deploying {
-        v2::settled(progress, is_patient).await
+        v2::settled(progress, on_crash_loop).await
     } else {
-        state.undone.map_or(Ok(()), Err)
+        match state.undone {
+            Some(failure) => Err(failure),
+            None => Ok(()),
+        }
     }
 }
 
 /// Fails with what blocks a service of a failed release, if something still does.
 async fn explained_failure(progress: &mut Progress<'_>) -> Result<(), DeploymentFailure> {
     loop {
-        let state = progress.update(true).await?;
+        let state = progress.update(Explain::AlsoAfterDeployment).await?;
         if state.is_explained {
-            return state.blocked.map_or(Ok(()), Err);
+            return match state.blocked {
+                Some(failure) => Err(failure),
+                None => Ok(()),
+            };
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -87,10 +98,13 @@ pub(super) async fn follow_monitored(
     // Whatever ends the progress lines, only the cluster says what it means for the release.
     let (ended, is_healthy) = tokio::select! {
         ended = &mut ending => (Some(ended), false),
-        shown = Box::pin(v2::settled(&mut progress, true)) => (None, shown.is_ok()),
+        shown = Box::pin(v2::settled(&mut progress, OnCrashLoop::KeepWaiting)) => (None, shown.is_ok()),
     };
     progress.finish();
-    if let Some(period) = release.monitor.filter(|period| is_healthy && !period.is_zero()) {
+    if is_healthy
+        && let Some(period) = release.monitor
+        && !period.is_zero()
+    {
         let period = mesita_api::config::duration::text(period);
         reporter
             .note(&format!("release {} succeeds if its services stay healthy for {period}", release.number));
@@ -104,14 +118,14 @@ pub(super) async fn follow_monitored(
         Some(Verdict::Failed(failure)) => {
             Err(Box::pin(failure_error(&client, &release.project, &ended, failure, reporter)).await)
         }
-        _ => {
+        Some(Verdict::Superseded) | None => {
             let message = format!("a later change has taken the place of release {}", release.number);
             Err(ClientError::with(Exit::DeploymentFailed, message).hint("`mesita releases` shows it"))
         }
     }
 }
 
-/// Waits for the verdict on a release, also through a change of leader.
+/// Waits for the verdict on a release, also through a change of leader. Each request is a long poll, so the loop needs no pause.
 async fn ended_release(client: &ProjectClient, number: u64) -> Result<Release> {
     loop {
         let release = through_outage(|| client.release(number)).await?;
