@@ -54,6 +54,23 @@ fn a_container_stays_until_down() {
 }
 
 #[test]
+fn a_misspelt_service_is_refused_also_if_the_project_is_named() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let service = shop.service(SLEEP, json!({}));
+    shop.save(&json!({ "services": { "web": service, "idle": service } }));
+    expect_line(&shop, "up -d web", "Container shop-web-1 Started");
+    let named = format!("-p {} ", shop.name);
+    for flags in ["", &named] {
+        for command in ["stop", "kill", "rm -fs", "pause", "unpause", "down -v"] {
+            let (has_succeeded, lines) = compose(&shop, &format!("{flags}{command} web wbe"));
+            assert!(!has_succeeded && lines.contains("no such service: wbe"), "{flags}{command}: {lines}");
+        }
+    }
+    assert_eq!(container(&shop, "web").expect("a container")["State"]["Status"], "running");
+    expect_line(&shop, &format!("{named}rm -f idle"), "No stopped containers");
+}
+
+#[test]
 fn the_cluster_finishes_a_down_that_was_killed() {
     let Some(shop) = ComposeFolder::new() else { return };
     let job = shop.service("exit 3", json!({}));

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mesita_client::Result;
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::services::replica_sets::ReplicaSets;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Loaded, Request, Warning};
 use mesita_node::settings::Settings;
 use mesita_project::cluster_search::{self, ProjectCluster, Search};
@@ -84,6 +84,17 @@ impl Context {
             (Err(_), Some(name)) => Ok(NamedProject { name, loaded: None }),
             (Err(error), None) => Err(error),
         }
+    }
+
+    /// Refuses the name of a service without containers, unless the compose files have it. [`Context::project_or_name`] leaves
+    /// names unchecked if it does without the files.
+    pub(super) fn check_defined(&self, name: &str) -> Result<()> {
+        let request = self.request(&[name.to_owned()])?;
+        // The project's name is enough for the command, so files that are missing or have mistakes just define no service.
+        if reader::load(&request, &DiskFiles).is_err() {
+            return Err(ClientError::new(format!("no such service: {name}")));
+        }
+        Ok(())
     }
 
     /// What the name of a service means among the `listed` containers, with the present roles of its replicas.

@@ -21,7 +21,7 @@ pub(in crate::compose) struct Kill {
 }
 
 pub(super) async fn run(arguments: Kill, context: &Context) -> Result<()> {
-    let existing = context.existing(&arguments.services).await?;
+    let existing = context.existing_with(&arguments.services).await?;
     let has_orphans = arguments.remove_orphans || terminal::is_set("COMPOSE_REMOVE_ORPHANS");
     existing.kill(&arguments.services, &arguments.signal, has_orphans).await
 }

@@ -27,7 +27,7 @@ pub(in crate::compose) struct Rm {
 }
 
 pub(super) async fn run(arguments: Rm, context: &Context) -> Result<()> {
-    let existing = context.existing(&arguments.services).await?;
+    let existing = context.existing_with(&arguments.services).await?;
     let agrees = |names: &[&str]| {
         let announcement = format!("Going to remove {}", names.join(", "));
         match arguments.force {

@@ -33,6 +33,6 @@ impl StopTimeout {
 }
 
 pub(super) async fn run(arguments: Stop, context: &Context) -> Result<()> {
-    let existing = context.existing(&arguments.services).await?;
+    let existing = context.existing_with(&arguments.services).await?;
     existing.stop(&existing.selected(&arguments.services), arguments.timeout.seconds()).await
 }

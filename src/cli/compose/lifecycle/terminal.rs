@@ -29,6 +29,15 @@ impl Context {
         ExistingProject::find(self.session(), name, loaded.map(|loaded| loaded.project)).await
     }
 
+    /// Like [`Context::existing`], but refuses a misspelt service, for which the command would do nothing and succeed.
+    pub(super) async fn existing_with(&self, named: &[String]) -> Result<ExistingProject<'_>> {
+        let existing = self.existing(named).await?;
+        if let Some(name) = existing.unknown_service(named) {
+            self.check_defined(&name)?;
+        }
+        Ok(existing)
+    }
+
     /// Gets the images of the selected services, and writes the request for them.
     pub(in crate::compose) async fn prepare(
         &self,

@@ -21,6 +21,13 @@ pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) ->
     let containers = project.containers().await?;
     let mut listed = containers.list().await?;
     let services = project.replicas(services, &listed, context).await.expand(services);
+    if project.loaded.is_none() {
+        for name in &services {
+            if listed.iter().all(|container| container.service != *name) {
+                context.check_defined(name)?;
+            }
+        }
+    }
     listed.retain(|container| {
         let is_chosen = match &project.loaded {
             _ if !services.is_empty() => services.contains(&container.service),
