@@ -39,7 +39,7 @@ fn phrase(problem: &Problem, request: &Request) -> Option<String> {
                 .to_owned(),
         ),
         ProblemKind::UnknownKey { key, .. } => Some(format!("additional properties '{key}' not allowed")),
-        ProblemKind::Unreadable { file, reason } if *reason == FileError::Missing.to_string() => {
+        ProblemKind::Unreadable { file, reason: FileError::Missing } => {
             let path = request.current_directory.join(file);
             let is_chosen =
                 request.env_files.iter().any(|chosen| request.current_directory.join(chosen) == path);

@@ -80,7 +80,8 @@ impl FieldChange {
         let shown = |value: Option<&String>| {
             value.map_or_else(|| "none".to_owned(), |value| short(value, MAX_VALUE_WIDTH))
         };
-        let (mut old, mut new) = (shown(self.old.as_ref()), shown(self.new.as_ref()));
+        let mut old = shown(self.old.as_ref());
+        let mut new = shown(self.new.as_ref());
         if let (true, Some(whole_old), Some(whole_new)) = (old == new, &self.old, &self.new) {
             (old, new) = differing_parts(whole_old, whole_new);
         }
@@ -137,7 +138,8 @@ fn changed_fields(old: &App, new: &App) -> Vec<FieldChange> {
     if old == new {
         return Vec::new();
     }
-    let (old, new) = (Fields::of(&old), Fields::of(&new));
+    let old = Fields::of(&old);
+    let new = Fields::of(&new);
     let names: BTreeSet<&String> = old.0.keys().chain(new.0.keys()).collect();
     let changed = names.into_iter().filter(|name| old.0.get(*name) != new.0.get(*name));
     let changes: Vec<FieldChange> =
@@ -159,7 +161,8 @@ pub(crate) fn refused_change(id: &str, details: &[Detail]) -> String {
 
 /// How the service framework replaces the instances of a service. None if it replaces none.
 pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Option<String> {
-    let (old, new) = (AppSpec::new(old.clone()), AppSpec::new(new.clone()));
+    let old = AppSpec::new(old.clone());
+    let new = AppSpec::new(new.clone());
     let is_needed = changes.iter().any(FieldChange::replaces_instances);
     if !is_needed || old.instances() == 0 || new.instances() == 0 {
         return None;
@@ -415,7 +418,8 @@ mod tests {
 
     #[test]
     fn service_ports_that_the_master_chose_are_no_change() {
-        let (chosen, open) = (app(&container("x", &[], 80, 10_003)), app(&container("x", &[], 80, 0)));
+        let chosen = app(&container("x", &[], 80, 10_003));
+        let open = app(&container("x", &[], 80, 0));
         assert!(compare(&chosen, &open).is_empty());
         assert!(compare(&chosen, &chosen).is_empty());
         let named = app(&container("x", &[], 80, 9_000));
@@ -452,7 +456,8 @@ mod tests {
                 &json!({ "labels": labels, "container": { "docker": { "image": image }, "portMappings": mappings } }),
             )
         };
-        let (old, new) = (service("x:1"), service("x:2"));
+        let old = service("x:1");
+        let new = service("x:2");
         let told = replacement(&old, &new, &compare(&old, &new)).expect("a new image");
         assert!(told.starts_with("on a node, the new instance starts first"), "{told}");
     }
@@ -460,7 +465,8 @@ mod tests {
     #[test]
     fn the_old_instance_ends_first_where_both_cannot_run() {
         let replaced = |old: &Value, new: &Value| {
-            let (old, new) = (app(old), app(new));
+            let old = app(old);
+            let new = app(new);
             replacement(&old, &new, &compare(&old, &new)).unwrap_or_default()
         };
         let data = [("mount", "type=volume,source=notes_data,target=/data")];

@@ -176,7 +176,9 @@ fn row(label: &str, text: &str) -> Vec<String> {
 /// and the others are indented as far.
 pub(crate) fn wrapped(first: &str, text: &str) -> Vec<String> {
     let indent = first.chars().count();
-    let (mut lines, mut line, mut width) = (Vec::new(), first.to_owned(), indent);
+    let mut lines = Vec::new();
+    let mut line = first.to_owned();
+    let mut width = indent;
     for word in text.split_whitespace() {
         let length = word.chars().count();
         if width > indent && width + 1 + length > MAX_WIDTH {

@@ -13,7 +13,8 @@ pub fn extras(project: &str, service: &Service) -> ServiceExtras {
     ports.sort_by_key(|port| (port.protocol, port.container_port));
     let mut exposed_ports: Vec<(u16, u16, String)> = Vec::new();
     for port in ports {
-        let (number, name) = (port.container_port, port.protocol.name());
+        let number = port.container_port;
+        let name = port.protocol.name();
         match exposed_ports.last_mut() {
             Some((_, last, protocol)) if protocol == name && last.checked_add(1) == Some(number) => {
                 *last = number

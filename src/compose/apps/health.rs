@@ -34,7 +34,8 @@ struct Check {
 
 /// Completes the health check of a service. None if it has none.
 fn complete(own: Option<&Healthcheck>, image: Option<&Healthcheck>) -> Option<Check> {
-    let (own, image) = (own.cloned().unwrap_or_default(), image.cloned().unwrap_or_default());
+    let own = own.cloned().unwrap_or_default();
+    let image = image.cloned().unwrap_or_default();
     let test = own.test.or(image.test).filter(|test| *test != HealthTest::Disabled)?;
     // 0 means the default, as in the engine.
     let time = |own: Option<u64>, image: Option<u64>| own.filter(|ms| *ms > 0).or(image);
@@ -109,7 +110,8 @@ pub(super) fn of_app(app: &App) -> Option<Healthcheck> {
     let check = app.health_checks.first()?;
     let settings: HealthSettings = serde_json::from_str(app.labels.get(HEALTH)?).ok()?;
     let ms = |seconds: f64| u64::try_from(Duration::try_from_secs_f64(seconds).ok()?.as_millis()).ok();
-    let (interval, retries) = (ms(check.interval_seconds)?, settings.retries?);
+    let interval = ms(check.interval_seconds)?;
+    let retries = settings.retries?;
     let start_interval = settings.start_interval.and_then(ms);
     let saved = saved_ms(interval, start_interval, retries);
     let test = if settings.argv.is_empty() {

@@ -24,7 +24,8 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     for (index, rule) in service.ingress.iter().enumerate() {
         let place = draft.entry("x-mesita.ingress", &rule.position);
         let Some(port) = rule.port.or_else(|| only_port(service)) else {
-            let (found, expected) = ("a rule without `port`", "`port`, because the service has several");
+            let found = "a rule without `port`";
+            let expected = "`port`, because the service has several";
             draft.refuse(place, ProblemKind::invalid(found, expected));
             continue;
         };

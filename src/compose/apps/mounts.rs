@@ -49,7 +49,8 @@ impl VolumeUse<'_> {
 
 /// Adds everything that a service mounts.
 pub(super) fn add(draft: &mut Draft<'_>) {
-    let (context, service) = (draft.context, draft.service);
+    let context = draft.context;
+    let service = draft.service;
     for mount in &service.mounts {
         add_mount(draft, mount);
     }
@@ -80,7 +81,8 @@ pub(super) fn add(draft: &mut Draft<'_>) {
 /// Asks for the volumes that only the engine knows: those of containers outside of the project, and those without a name
 /// of other services. Returns the paths of the latter.
 fn add_volumes_from<'a>(draft: &mut Draft<'a>) -> BTreeSet<&'a str> {
-    let (context, service) = (draft.context, draft.service);
+    let context = draft.context;
+    let service = draft.service;
     let mut shared = BTreeSet::new();
     for entry in &service.volumes_from {
         let is_needed = match &entry.source {
@@ -102,7 +104,9 @@ fn add_volumes_from<'a>(draft: &mut Draft<'a>) -> BTreeSet<&'a str> {
 
 /// The paths at which a service has volumes without a name: its own, and those that it gets from other services.
 fn unnamed_paths<'a>(context: &Context<'a>, name: &'a str) -> BTreeSet<&'a str> {
-    let (mut paths, mut seen, mut open) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
+    let mut paths = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    let mut open = vec![name];
     while let Some(name) = open.pop() {
         let Some(service) = context.project.any_service(name).filter(|_| seen.insert(name)) else {
             continue;
@@ -161,7 +165,8 @@ fn add_mount(draft: &mut Draft<'_>, mount: &Mount) {
                 name: of_service.unwrap_or_else(|| name.clone()),
                 subpath: subpath.clone(),
             };
-            let (target, read_only) = (mount.target.clone(), mount.is_read_only);
+            let target = mount.target.clone();
+            let read_only = mount.is_read_only;
             draft.add_at(place, Parameter::Mount(docker::Mount { target, source, read_only }));
         }
     }
@@ -215,7 +220,8 @@ fn add_unnamed_volume(
         // The task gets a new volume, which the engine removes with its container.
         return draft.add_at(place, used.parameter(None, None, labels));
     }
-    let (project, service) = (&draft.context.project.name, draft.name);
+    let project = &draft.context.project.name;
+    let service = draft.name;
     let name = format!("{project}_{service}_{:08x}", crc32c::crc32c(used.target.as_bytes()));
     labels.extend([(PROJECT.to_owned(), project.clone()), (SERVICE.to_owned(), service.to_owned())]);
     draft.add_at(place, used.parameter(Some(&name), None, labels));
@@ -254,7 +260,8 @@ fn written_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount,
         }
         id
     };
-    let (uid, gid) = (id("uid", mount.uid.as_ref()), id("gid", mount.gid.as_ref()));
+    let uid = id("uid", mount.uid.as_ref());
+    let gid = id("gid", mount.gid.as_ref());
     let mode = mount.mode.unwrap_or(DEFAULT_FILE_MODE);
     let shown = if section == "configs" { text } else { "" };
     let digest = crc32c::crc32c(format!("{uid:?} {gid:?} {mode} {shown}").as_bytes());

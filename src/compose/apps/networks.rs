@@ -99,7 +99,8 @@ fn are_in_bridge(project: &Project, service: &Service, other: &str) -> bool {
 
 /// Adds the links that the engine makes. The others are names in the networks of the project ([`LinkNames`]).
 pub(super) fn add_links(draft: &mut Draft<'_>) {
-    let (project, service) = (draft.context.project, draft.service);
+    let project = draft.context.project;
+    let service = draft.service;
     for Link { service: other, alias } in &service.networking.links {
         if are_in_bridge(project, service, other) {
             draft.add("links", [Parameter::Link(OtherContainer::Service(other.clone()), alias.clone())]);
@@ -135,7 +136,8 @@ fn unique<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 
 /// Connects the containers of a service.
 pub(super) fn join(draft: &mut Draft<'_>) -> Connection {
-    let (name, service) = (draft.name, draft.service);
+    let name = draft.name;
+    let service = draft.service;
     let place = draft.key("network_mode");
     match &service.networking.mode {
         NetworkMode::Networks(networks) => return join_networks(draft, networks),
@@ -163,7 +165,9 @@ pub(super) fn join(draft: &mut Draft<'_>) -> Connection {
 }
 
 fn join_networks(draft: &mut Draft<'_>, networks: &[ServiceNetwork]) -> Connection {
-    let (context, name, service) = (draft.context, draft.name, draft.service);
+    let context = draft.context;
+    let name = draft.name;
+    let service = draft.service;
     let mut created: BTreeMap<&str, NetworkSettings> = BTreeMap::new();
     for network in networks {
         // The reader of the file has reported networks that are not defined.

@@ -95,6 +95,7 @@ fn add_gpus(draft: &mut Draft<'_>, request: &DeviceRequest) {
         DeviceCount::All => (Some(-1), Vec::new()),
         DeviceCount::Number(count) => (Some(i64::from(*count)), Vec::new()),
     };
-    let (capabilities, options) = (request.capabilities.clone(), request.options.clone());
+    let capabilities = request.capabilities.clone();
+    let options = request.options.clone();
     draft.add(key, [Parameter::Gpus(Gpus { count, ids, capabilities, driver, options })]);
 }

@@ -18,7 +18,8 @@ const OVERLAP: &str = "with the order start-first, old and new containers write 
 pub(super) fn add(draft: &mut Draft<'_>) {
     add_backups(draft);
     let service = draft.service;
-    let (rollout, policy) = (&service.rollout, &service.rollout.policy);
+    let rollout = &service.rollout;
+    let policy = &service.rollout.policy;
     if *policy != DeployPolicy::default() {
         draft.labels.insert(DEPLOY_POLICY.to_owned(), json!(policy).to_string());
     }

@@ -26,7 +26,9 @@ const NAME_KEYS: [&str; 7] =
 
 /// The app of a service. None if it is invalid; the problems are reported.
 pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
-    let (project, name, service) = (draft.context.project, draft.name, draft.service);
+    let project = draft.context.project;
+    let name = draft.name;
+    let service = draft.service;
     draft.labels.insert(PROJECT.to_owned(), project.name.clone());
     draft.labels.insert(SERVICE.to_owned(), name.to_owned());
     draft.labels.insert(RESTART.to_owned(), restart(service.restart));
@@ -131,7 +133,8 @@ fn restart(policy: Restart) -> String {
 
 /// The apps that a service waits for, with their conditions.
 fn dependencies(draft: &mut Draft<'_>) -> String {
-    let (context, service) = (draft.context, draft.service);
+    let context = draft.context;
+    let service = draft.service;
     let mut parts = Vec::new();
     for (name, dependency) in &service.depends_on {
         let condition = match dependency.condition {

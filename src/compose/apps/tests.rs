@@ -172,7 +172,8 @@ fn the_framework_understands_restart_policies_and_dependencies() {
     let web = mapped(text).expect("valid").0.remove("web").expect("an app");
     let found = AppSpec::new(web).depends_on;
     let found: Vec<_> = found.iter().map(|one| (one.app_id.as_str(), one.condition)).collect();
-    let (healthy, completed) = (DependencyCondition::Healthy, DependencyCondition::Completed);
+    let healthy = DependencyCondition::Healthy;
+    let completed = DependencyCondition::Completed;
     assert_eq!(found, [("/project/data-base", healthy), ("/project/setup", completed)]);
 }
 

@@ -56,10 +56,10 @@ pub use canonical::{Canonical, Notation, SkippedSteps, yaml_text};
 pub use document::read_document;
 pub use model::Project;
 pub use not_honoured::{KeyDifference, key_differences};
-pub use problem::{Definition, Position, Problem, ProblemKind, Warning, WarningKind};
+pub use problem::{Definition, FileError, Position, Problem, ProblemKind, Warning, WarningKind};
 pub use substitute::VariableUse;
 pub use summary::summaries;
-pub use texts::{FileError, Files};
+pub use texts::Files;
 pub use typed::one_off::OneOffChanges;
 
 use self::assemble::{Assembler, Part};

@@ -8,6 +8,17 @@ use std::sync::Arc;
 
 use super::node::Location;
 
+/// Why a file cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    /// It does not exist.
+    #[error("there is no such file")]
+    Missing,
+    /// It exists but cannot be read.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
 /// Memory that the documents of one project may take, in bytes, with everything that aliases, `extends`, `include`,
 /// variables and port ranges copy. Real projects need less than one megabyte.
 const MAX_MEMORY_BYTES: usize = 64 << 20;
@@ -87,7 +98,7 @@ pub enum ProblemKind {
         /// The file.
         file: PathBuf,
         /// Why not.
-        reason: String,
+        reason: FileError,
     },
     /// A file is not valid YAML, or an environment file has a malformed line.
     #[error("{message}")]

@@ -9,7 +9,7 @@ use super::Request;
 use super::model::{MountSource, NetworkMode, Project, Service, SharedNamespace, Volume};
 use super::node::Node;
 use super::problem::{Definition, Diagnostics, ProblemKind};
-use super::templates::TemplateValues;
+use super::templates::{TemplateError, TemplateValues};
 
 /// Most replicas with an identity. Each needs an address on each machine, in a network that may have only 250.
 pub(super) const MAX_REPLICAS: u32 = 50;
@@ -167,15 +167,18 @@ fn replica(project: &str, name: &str, service: &Service, slot: u32) -> Service {
     own
 }
 
-fn check_names(service: &Service, declared: &BTreeSet<String>) -> Result<(), String> {
+fn check_names(service: &Service, declared: &BTreeSet<String>) -> Result<(), TemplateError> {
     let Some(replica) = &service.replica else { return Ok(()) };
     let mut own = service.networking.hostname.iter().chain(&service.container_name);
     if let Some(name) = own.find(|name| replica.has_primary && replica.names.contains(*name)) {
-        return Err(format!("{name} must lead only to the primary; call the host {name}-{{{{.Task.Slot}}}}"));
+        return Err(TemplateError::HostHasNameOfPrimary { name: name.clone() });
     }
     let of_secondaries = replica.has_primary.then(|| format!("{}{SECONDARIES_SUFFIX}", replica.service));
     let taken = of_secondaries.into_iter().chain([replica.name()]).find(|name| declared.contains(name));
-    taken.map_or(Ok(()), |name| Err(format!("its replicas need the name {name}; rename that service")))
+    match taken {
+        Some(name) => Err(TemplateError::NameTaken { name }),
+        None => Ok(()),
+    }
 }
 
 /// Fills in the templates of a service, and adds the volumes that it gets by them.
@@ -184,7 +187,7 @@ fn fill_service(
     name: &str,
     service: &mut Service,
     volumes: &mut BTreeMap<String, Volume>,
-) -> Result<(), String> {
+) -> Result<(), TemplateError> {
     let slot = service.replica.as_ref().map(|replica| replica.slot.to_string());
     let id = format!("{project}_{name}");
     let mut labels = service.labels.clone();
@@ -197,24 +200,17 @@ fn fill_service(
     }
     for mount in &mut service.mounts {
         if matches!(&mount.source, MountSource::Bind(bind) if bind.path.to_string_lossy().contains("{{")) {
-            return Err(format!(
-                "a path of the host takes no template; mount a named volume at {}",
-                mount.target
-            ));
+            return Err(TemplateError::InHostPath { target: mount.target.clone() });
         }
         let MountSource::Volume { name: Some(key), .. } = &mut mount.source else { continue };
         let Some(volume) = volumes.get(key).cloned() else { continue };
         // As in a stack of Swarm, two projects from one file must not share a volume.
         let own = TemplateValues { name: &id, ..values }.fill(&volume.name)?;
         if own.contains("{{") {
-            return Err(format!(
-                "the volume {key} must keep its name on every machine; use only .Task.Slot and .Service in it"
-            ));
+            return Err(TemplateError::UnstableVolumeName { key: key.clone() });
         }
         if service.primary_check.is_some() && !mount.is_read_only && !volume.name.contains(".Task.Slot") {
-            return Err(format!(
-                "all replicas would write to the volume {key}; give it `name: \"{own}-{{{{.Task.Slot}}}}\"`"
-            ));
+            return Err(TemplateError::SharedVolume { key: key.clone(), name: own });
         }
         if own != volume.name {
             *key = format!("{key}-{}", slot.as_deref().unwrap_or(name));

@@ -4,6 +4,27 @@ use std::collections::BTreeMap;
 
 use mesita_api::replicas::LAUNCH_TEMPLATES;
 
+/// Why the templates of a service give it no valid replicas.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TemplateError {
+    #[error(r#"a template has no end; write {{{{"{{{{"}}}} for two braces"#)]
+    Unclosed,
+    #[error(
+        "the template {{{{{template}}}}} has no value here; docs/reference/services.md lists those that have"
+    )]
+    NoValue { template: String },
+    #[error("{name} must lead only to the primary; call the host {name}-{{{{.Task.Slot}}}}")]
+    HostHasNameOfPrimary { name: String },
+    #[error("its replicas need the name {name}; rename that service")]
+    NameTaken { name: String },
+    #[error("a path of the host takes no template; mount a named volume at {target}")]
+    InHostPath { target: String },
+    #[error("the volume {key} must keep its name on every machine; use only .Task.Slot and .Service in it")]
+    UnstableVolumeName { key: String },
+    #[error("all replicas would write to the volume {key}; give it `name: \"{name}-{{{{.Task.Slot}}}}\"`")]
+    SharedVolume { key: String, name: String },
+}
+
 /// What a file knows of a replica.
 #[derive(Clone, Copy)]
 pub(super) struct TemplateValues<'a> {
@@ -15,16 +36,15 @@ pub(super) struct TemplateValues<'a> {
 
 impl TemplateValues<'_> {
     /// Replaces the templates in a text. Those that only a launch knows stay, in their usual spelling.
-    pub(super) fn fill(self, mut text: &str) -> Result<String, String> {
+    pub(super) fn fill(self, mut text: &str) -> Result<String, TemplateError> {
         let mut filled = String::new();
         while let Some((before, rest)) = text.split_once("{{") {
             // The rest of the text may be a password.
-            let (template, after) =
-                rest.split_once("}}").ok_or(r#"a template has no end; write {{"{{"}} for two braces"#)?;
+            let (template, after) = rest.split_once("}}").ok_or(TemplateError::Unclosed)?;
             filled += before;
-            filled += &self.evaluate(template.trim()).ok_or_else(|| {
-                format!("the template {{{{{template}}}}} has no value here; docs/reference/services.md lists those that have")
-            })?;
+            filled += &self
+                .evaluate(template.trim())
+                .ok_or_else(|| TemplateError::NoValue { template: template.to_owned() })?;
             text = after;
         }
         Ok(filled + text)
@@ -79,7 +99,9 @@ mod tests {
         let labels = [("a b", "{{.Task.Slot}}"), ("tier", "gold")]
             .map(|(key, value)| (key.into(), value.into()))
             .into();
-        TemplateValues { name: "db", id: "shop_db", slot, labels: &labels }.fill(text)
+        TemplateValues { name: "db", id: "shop_db", slot, labels: &labels }
+            .fill(text)
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::node::normal;
-use super::problem::ProblemKind;
+use super::problem::{FileError, ProblemKind};
 
 /// The files that compose files can name. The caller implements it, so that this module uses no disk.
 pub trait Files {
@@ -23,17 +23,6 @@ pub trait Files {
 
     /// Names of the files in a folder, in any order. Empty if the folder is not readable.
     fn names(&self, folder: &Path) -> Vec<String>;
-}
-
-/// Why a file cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FileError {
-    /// It does not exist.
-    #[error("there is no such file")]
-    Missing,
-    /// It exists but cannot be read.
-    #[error("{0}")]
-    Unreadable(String),
 }
 
 /// Reads and remembers files.
@@ -72,7 +61,7 @@ impl<'a> Texts<'a> {
 
     /// The problem that a file cannot be read.
     pub(super) fn unreadable(&self, path: &Path, error: &FileError) -> ProblemKind {
-        ProblemKind::Unreadable { file: self.name(path).to_path_buf(), reason: error.to_string() }
+        ProblemKind::Unreadable { file: self.name(path).to_path_buf(), reason: error.clone() }
     }
 
     /// All files that were read, to watch them.

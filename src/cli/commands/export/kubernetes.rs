@@ -62,7 +62,8 @@ pub(super) async fn of_cluster(
 ) -> Result<Input> {
     // `MarathonClient::groups` would remove the label with the exposed ports.
     let root = client.get("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods").await?;
-    let (groups, mut input) = (ListedGroup::all(&root), Input::default());
+    let groups = ListedGroup::all(&root);
+    let mut input = Input::default();
     for service in
         groups.iter().flat_map(|group| &group.services).filter(|one| chosen.contains(one.id.as_str()))
     {
@@ -166,8 +167,8 @@ async fn add_project(input: &mut Input, loaded: Loaded, with_secrets: bool, prin
 /// Only a release records them in an app.
 fn mark_optional_dependencies(input: &mut Input, project: &Project) {
     for (name, service) in &project.services {
-        let (id, optional) =
-            (apps::app_id(&project.name, name), apps::extras(&project.name, service).optional_dependencies);
+        let id = apps::app_id(&project.name, name);
+        let optional = apps::extras(&project.name, service).optional_dependencies;
         let own = input.services.iter_mut().filter(|spec| !optional.is_empty() && spec.id() == id);
         own.flat_map(|spec| &mut spec.depends_on)
             .for_each(|one| one.is_optional = optional.contains(&one.app_id));
@@ -176,7 +177,9 @@ fn mark_optional_dependencies(input: &mut Input, project: &Project) {
 
 /// Reads a mounted file or folder, unless it is no case for a ConfigMap. `private` has the files of secrets.
 fn read_path(root: &Path, private: &[PathBuf]) -> io::Result<ProjectPath> {
-    let (mut files, mut open, mut room) = (BTreeMap::new(), vec![root.to_owned()], MAX_MOUNT_BYTES);
+    let mut files = BTreeMap::new();
+    let mut open = vec![root.to_owned()];
+    let mut room = MAX_MOUNT_BYTES;
     while let Some(path) = open.pop() {
         let metadata = match if path == root { fs::metadata(&path) } else { fs::symlink_metadata(&path) } {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

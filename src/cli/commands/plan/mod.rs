@@ -64,7 +64,8 @@ pub(crate) async fn of_definitions(
     route_source: Option<&str>,
     global: &Global,
 ) -> Result<DeploymentPlan> {
-    let (project, policy) = (definitions.project()?, definitions.orphans());
+    let project = definitions.project()?;
+    let policy = definitions.orphans();
     let pods = definitions.take_pods();
     let cluster = ComparedCluster::find(&project, global).await?;
     let current = match &cluster {
@@ -79,7 +80,8 @@ pub(crate) async fn of_definitions(
     let pods =
         PodPlans::new(machines.adapt_pods(pods).await?, cluster.as_ref().map(|one| &one.client)).await?;
     warnings.extend(pods.warnings());
-    let (mut restarts, mut decided) = (Restarts::default(), None);
+    let mut restarts = Restarts::default();
+    let mut decided = None;
     if let Some(cluster) = &cluster {
         let apps: Vec<&App> = wanted.iter().map(|(_, app)| app).chain(pods.settings()).collect();
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
@@ -271,7 +273,8 @@ impl Nodes {
         let Some(cluster) = cluster else { return Ok(Self::default()) };
         let target = cluster.client.target().clone();
         let Some(archives) = ClusterArchives::of(&target).await? else { return Ok(Self::default()) };
-        let (mut project, mut own_secrets) = (None, Vec::new());
+        let mut project = None;
+        let mut own_secrets = Vec::new();
         let mut changed_secrets = BTreeSet::new();
         if let Some(loaded) = &mut definitions.compose {
             for (name, content) in secrets_for_store(&mut loaded.project, &archives, &target) {
@@ -424,7 +427,8 @@ fn planned(summary: ServiceSummary, app: &App, current: Option<&App>, restarts: 
 }
 
 fn removed(service: &Service) -> PlannedService {
-    let (name, app_id) = (service.name.clone(), service.id.clone());
+    let name = service.name.clone();
+    let app_id = service.id.clone();
     let summary = ServiceSummary { name, app_id, ..ServiceSummary::default() };
     PlannedService { summary, action: Action::Removed, changes: Vec::new(), replacement: None }
 }

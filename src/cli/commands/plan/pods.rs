@@ -82,7 +82,8 @@ impl PodPlans {
 
 /// The fields that differ between two definitions of a pod.
 fn compare(old: &AppSpec, new: &AppSpec) -> Vec<FieldChange> {
-    let (old, new) = (fields(old), fields(new));
+    let old = fields(old);
+    let new = fields(new);
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let changed = names.into_iter().filter(|name| old.get(*name) != new.get(*name));
     let text = |name: &str, value: Option<&Value>| {

@@ -27,7 +27,8 @@ pub(super) struct Console<'a> {
 impl Console<'_> {
     /// Runs an app as a one-off task, and returns its exit code.
     pub(super) async fn run_app(&self, mut app: App, timeout: Duration) -> Result<Exit> {
-        let (mut kind, has_image) = (InputKind::detect(self.no_tty), app.has_image());
+        let mut kind = InputKind::detect(self.no_tty);
+        let has_image = app.has_image();
         if kind != InputKind::Nothing && !has_image {
             match agent_for_input(self.target, &self.printer).await? {
                 Some(hostname) => app::pin_to_host(&mut app, &hostname),
@@ -49,7 +50,8 @@ impl Console<'_> {
         timeout: Duration,
     ) -> Result<Exit> {
         let Self { target, printer, .. } = *self;
-        let (mut interrupt, mut second_interrupt) = (self.interrupt.clone(), self.interrupt.clone());
+        let mut interrupt = self.interrupt.clone();
+        let mut second_interrupt = self.interrupt.clone();
         let placement = tokio::select! {
             placed = Box::pin(task.place(timeout)) => placed?,
             () = interrupt.wait() => return Ok(Exit::Command(130)),
@@ -58,7 +60,8 @@ impl Console<'_> {
         let write: WriteOutput = Box::new(move |stream, bytes| Box::pin(printer.write_to(stream, bytes)));
         let mut output =
             TaskOutput::start(target, &placement, write, streams_share_a_file(), Arc::clone(&typed))?;
-        let (mut input, mut passed_input) = (Some(input), PassedInput::default());
+        let mut input = Some(input);
+        let mut passed_input = PassedInput::default();
         let mut killing = false;
         let ended = loop {
             tokio::select! {

@@ -126,7 +126,8 @@ impl TaskInput {
             Self::Terminal(PseudoTerminal { person, programs, .. }) => {
                 let lost =
                     |error: io::Error| ClientError::new(format!("the terminal cannot be used: {error}"));
-                let (keys, sized) = (person.try_clone().map_err(lost)?, person.try_clone().map_err(lost)?);
+                let keys = person.try_clone().map_err(lost)?;
+                let sized = person.try_clone().map_err(lost)?;
                 let terminal = Some(RawTerminal::start()?);
                 let passing = tokio::spawn(async move {
                     let keys = Box::pin(tokio::fs::File::from_std(keys));
@@ -178,14 +179,14 @@ impl PassedInput {
 /// Connects the input of a container.
 async fn attach_container(
     container: Result<Box<dyn RunningTask>>,
-) -> Result<(Box<dyn RunningTask>, InputWriter), String> {
-    let task = container.map_err(|error| error.message)?;
-    let input = task.attach_input().await?;
+) -> Result<(Box<dyn RunningTask>, InputWriter)> {
+    let task = container?;
+    let input = task.attach_input().await.map_err(ClientError::of)?;
     Ok((task, input))
 }
 
 /// Reports that a task gets no input. A task that has ended in the meantime needs none, and its end stops this function.
-async fn warn_unless_over(problem: String) {
+async fn warn_unless_over(problem: ClientError) {
     tokio::time::sleep(INPUT_WARNING_DELAY).await;
     tracing::warn!("the task gets no input: {problem}");
 }

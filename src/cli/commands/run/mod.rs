@@ -119,7 +119,8 @@ async fn run_command(arguments: &Run, global: &Global) -> Result<Exit> {
     }
     // Check the arguments before a cluster starts.
     command::resources(arguments.cpus, arguments.mem)?;
-    let (options, image) = (arguments.options()?, arguments.image.as_deref());
+    let options = arguments.options()?;
+    let image = arguments.image.as_deref();
     let mut interrupt = Interrupt::install()?;
     let (target, node) = temporary_cluster::find_or_start(global).await?;
     let running = async {
@@ -147,7 +148,8 @@ async fn run_command(arguments: &Run, global: &Global) -> Result<Exit> {
 async fn run_service(arguments: &Run, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     let options = arguments.options()?;
-    let (name, command) = (arguments.service().unwrap_or_default(), arguments.words());
+    let name = arguments.service().unwrap_or_default();
+    let command = arguments.words();
     // The copy of a test runs the dependencies already, unless the test has stopped them.
     let is_of_test = std::env::var("COMPOSE_PROJECT_NAME").is_ok_and(|name| mesita_testkit::is_copy(&name));
     if let Some(definitions) = Definitions::of_service(name, !arguments.no_deps && !is_of_test)? {

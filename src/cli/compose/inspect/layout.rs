@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use mesita_base::time::Timestamp;
 use mesita_client::{ClientError, Result};
 
-use super::template::{Row, Template};
+use super::template::{Row, Template, TemplateError};
 use crate::output::{Columns, now};
 
 /// The columns of `ls` and `images`.
@@ -38,7 +38,8 @@ impl RowFormat {
 
     /// Formats rows. `headings` has the fields whose heading is not their name in capitals.
     pub(super) fn render(&self, rows: &[Row], headings: &[(&str, &str)]) -> Result<Vec<u8>> {
-        let lines: Result<Vec<String>, String> = rows.iter().map(|row| self.template.render(row)).collect();
+        let lines: Result<Vec<String>, TemplateError> =
+            rows.iter().map(|row| self.template.render(row)).collect();
         let mut lines = lines.map_err(refused)?;
         if self.is_table {
             let heading = |field: &str| {
@@ -53,7 +54,7 @@ impl RowFormat {
     }
 }
 
-fn refused(problem: String) -> ClientError {
+fn refused(problem: TemplateError) -> ClientError {
     ClientError::new(format!("template parsing error: {problem}"))
 }
 

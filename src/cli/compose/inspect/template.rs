@@ -27,6 +27,33 @@ pub(super) struct Row {
     pub(super) labels: HashMap<String, String>,
 }
 
+/// Why a template cannot be parsed or applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TemplateError {
+    #[error("`{found}` has no `{missing}`")]
+    Unmatched { found: String, missing: &'static str },
+    #[error("`{action}` has no `if` or `range`")]
+    OutsideOfBlock { action: String },
+    #[error("`{action}` is not supported")]
+    UnsupportedAction { action: String },
+    #[error("`{word}` is not supported; templates can use fields, .Label, if, range, {}", FUNCTIONS.join(", "))]
+    UnsupportedWord { word: String },
+    #[error("an action needs one value, or a function with its arguments")]
+    NoSingleValue,
+    #[error("`range` needs a list")]
+    RangeWithoutList,
+    #[error("there is no field .{name}, only{known}")]
+    UnknownField { name: String, known: String },
+    #[error("`{function}` cannot be applied to {arguments}")]
+    WrongArguments { function: String, arguments: Value },
+    #[error(transparent)]
+    Tokenizer(regex::Error),
+}
+
+fn unmatched(found: &str, missing: &'static str) -> TemplateError {
+    TemplateError::Unmatched { found: found.to_owned(), missing }
+}
+
 /// A parsed template.
 #[derive(Debug)]
 pub(super) struct Template(Vec<Node>);
@@ -58,15 +85,15 @@ enum Piece<'a> {
 
 impl Template {
     /// Parses a template. The error says what is wrong or not supported.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, TemplateError> {
         match block(&mut pieces(text)?.into_iter())? {
             (nodes, None) => Ok(Self(nodes)),
-            (_, Some(words)) => Err(format!("`{}` has no `if` or `range`", words.join(" "))),
+            (_, Some(words)) => Err(TemplateError::OutsideOfBlock { action: words.join(" ") }),
         }
     }
 
     /// Applies the template to a row.
-    pub(super) fn render(&self, row: &Row) -> Result<String, String> {
+    pub(super) fn render(&self, row: &Row) -> Result<String, TemplateError> {
         let mut text = String::new();
         Scope { labels: Some(&row.labels), dot: &row.fields }.render(&self.0, &mut text).map(|()| text)
     }
@@ -98,11 +125,11 @@ impl Term {
     }
 }
 
-fn pieces(mut rest: &str) -> Result<Vec<Piece<'_>>, String> {
-    let words = WORDS.as_ref().map_err(ToString::to_string)?;
+fn pieces(mut rest: &str) -> Result<Vec<Piece<'_>>, TemplateError> {
+    let words = WORDS.as_ref().map_err(|error| TemplateError::Tokenizer(error.clone()))?;
     let mut pieces = Vec::new();
     while let Some((text, after)) = rest.split_once("{{") {
-        let (action, after) = after.split_once("}}").ok_or("`{{` has no `}}`")?;
+        let (action, after) = after.split_once("}}").ok_or_else(|| unmatched("{{", "}}"))?;
         let (text, action) =
             action.strip_prefix("- ").map_or((text, action), |action| (text.trim_end(), action));
         let (action, after) =
@@ -118,7 +145,7 @@ fn pieces(mut rest: &str) -> Result<Vec<Piece<'_>>, String> {
 type Pieces<'a> = std::vec::IntoIter<Piece<'a>>;
 
 /// Parses up to an `else` or `end`, and also returns the words of that action.
-fn block<'a>(pieces: &mut Pieces<'a>) -> Result<(Vec<Node>, Option<Vec<&'a str>>), String> {
+fn block<'a>(pieces: &mut Pieces<'a>) -> Result<(Vec<Node>, Option<Vec<&'a str>>), TemplateError> {
     let mut nodes = Vec::new();
     while let Some(piece) = pieces.next() {
         nodes.push(match piece {
@@ -134,8 +161,8 @@ fn block<'a>(pieces: &mut Pieces<'a>) -> Result<(Vec<Node>, Option<Vec<&'a str>>
 }
 
 /// Parses the `if` or `range` that `words` begins.
-fn branches(words: &[&str], pieces: &mut Pieces<'_>) -> Result<Node, String> {
-    let unclosed = || format!("`{}` has no `end`", words[0]);
+fn branches(words: &[&str], pieces: &mut Pieces<'_>) -> Result<Node, TemplateError> {
+    let unclosed = || unmatched(words[0], "end");
     let term = whole_pipeline(&words[1..])?;
     let (first, end) = block(pieces)?;
     let second = match end.ok_or_else(unclosed)?.as_slice() {
@@ -145,18 +172,18 @@ fn branches(words: &[&str], pieces: &mut Pieces<'_>) -> Result<Node, String> {
             (nodes, Some(end)) if end == ["end"] => nodes,
             _ => return Err(unclosed()),
         },
-        other => return Err(format!("`{}` is not supported", other.join(" "))),
+        other => return Err(TemplateError::UnsupportedAction { action: other.join(" ") }),
     };
     Ok(if words[0] == "if" { Node::If(term, first, second) } else { Node::Range(term, first, second) })
 }
 
-fn whole_pipeline(mut words: &[&str]) -> Result<Term, String> {
+fn whole_pipeline(mut words: &[&str]) -> Result<Term, TemplateError> {
     let term = pipeline(&mut words)?;
-    if words.is_empty() { Ok(term) } else { Err("`)` has no `(`".to_owned()) }
+    if words.is_empty() { Ok(term) } else { Err(unmatched(")", "(")) }
 }
 
 /// Parses commands up to a closing parenthesis. The result of each is the last argument of the next.
-fn pipeline(words: &mut &[&str]) -> Result<Term, String> {
+fn pipeline(words: &mut &[&str]) -> Result<Term, TemplateError> {
     let mut piped = None;
     loop {
         let function = words.first().copied().filter(|word| *word == ".Label" || FUNCTIONS.contains(word));
@@ -169,14 +196,14 @@ fn pipeline(words: &mut &[&str]) -> Result<Term, String> {
         let term = match function {
             Some(name) => Term::Call(name.to_owned(), arguments),
             None if arguments.len() == 1 => arguments.remove(0),
-            None => return Err("an action needs one value, or a function with its arguments".to_owned()),
+            None => return Err(TemplateError::NoSingleValue),
         };
         let Some((&"|", rest)) = words.split_first() else { return Ok(term) };
         (*words, piped) = (rest, Some(term));
     }
 }
 
-fn operand(words: &mut &[&str]) -> Result<Term, String> {
+fn operand(words: &mut &[&str]) -> Result<Term, TemplateError> {
     let fields = |of: Term, path: &str| {
         let names = path.split('.').filter(|name| !name.is_empty());
         names.fold(of, |of, name| Term::Field(Box::new(of), name.to_owned()))
@@ -185,7 +212,7 @@ fn operand(words: &mut &[&str]) -> Result<Term, String> {
     *words = &words[1..];
     if word == "(" {
         let inner = pipeline(words)?;
-        let (closing, rest) = words.split_first().ok_or("`(` has no `)`")?;
+        let (closing, rest) = words.split_first().ok_or_else(|| unmatched("(", ")"))?;
         *words = rest;
         return Ok(fields(inner, &closing[1..]));
     }
@@ -196,12 +223,9 @@ fn operand(words: &mut &[&str]) -> Result<Term, String> {
         return Ok(Term::Constant(raw.into()));
     }
     // The caller has already replaced `\t` and `\n` in the whole template.
-    serde_json::from_str(&word.replace('\t', "\\t").replace('\n', "\\n")).map(Term::Constant).map_err(|_| {
-        format!(
-            "`{word}` is not supported; templates can use fields, .Label, if, range, {}",
-            FUNCTIONS.join(", ")
-        )
-    })
+    serde_json::from_str(&word.replace('\t', "\\t").replace('\n', "\\n"))
+        .map(Term::Constant)
+        .map_err(|_| TemplateError::UnsupportedWord { word: word.to_owned() })
 }
 
 #[derive(Clone, Copy)]
@@ -212,7 +236,7 @@ struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    fn render(self, nodes: &[Node], out: &mut String) -> Result<(), String> {
+    fn render(self, nodes: &[Node], out: &mut String) -> Result<(), TemplateError> {
         for node in nodes {
             match node {
                 Node::Text(text) => out.push_str(text),
@@ -222,7 +246,7 @@ impl Scope<'_> {
                 }
                 Node::Range(term, each, otherwise) => {
                     let list = self.value(term)?;
-                    let list = list.as_array().ok_or("`range` needs a list")?;
+                    let list = list.as_array().ok_or(TemplateError::RangeWithoutList)?;
                     list.iter().try_for_each(|dot| Scope { labels: None, dot }.render(each, out))?;
                     if list.is_empty() {
                         self.render(otherwise, out)?;
@@ -233,14 +257,14 @@ impl Scope<'_> {
         Ok(())
     }
 
-    fn value(self, term: &Term) -> Result<Value, String> {
+    fn value(self, term: &Term) -> Result<Value, TemplateError> {
         match term {
             Term::Dot => Ok(self.dot.clone()),
             Term::Constant(value) => Ok(value.clone()),
             Term::Field(of, name) => {
                 let of = self.value(of)?;
                 let known = || of.as_object().into_iter().flatten().map(|(key, _)| format!(" .{key}"));
-                let unknown = || format!("there is no field .{name}, only{}", known().collect::<String>());
+                let unknown = || TemplateError::UnknownField { name: name.clone(), known: known().collect() };
                 // Labels and commands come from images, and must not control the terminal.
                 let safe =
                     |value: &Value| value.as_str().map_or_else(|| value.clone(), |text| plain(text).into());
@@ -255,7 +279,10 @@ impl Scope<'_> {
                     }
                     _ => call(name, &arguments),
                 };
-                result.ok_or_else(|| format!("`{name}` cannot be applied to {}", Value::from(arguments)))
+                result.ok_or_else(|| TemplateError::WrongArguments {
+                    function: name.clone(),
+                    arguments: arguments.into(),
+                })
             }
         }
     }
@@ -321,8 +348,10 @@ mod tests {
     fn render(template: &str) -> Result<String, String> {
         let fields =
             json!({ "Name": "web", "Code": 0, "Ports": [{ "From": 80, "To": 8 }, { "From": 81, "To": 9 }] });
-        Template::parse(template)?
-            .render(&Row { fields, labels: [("a.b".to_owned(), "x\x1b".to_owned())].into() })
+        let row = Row { fields, labels: [("a.b".to_owned(), "x\x1b".to_owned())].into() };
+        Template::parse(template)
+            .and_then(|template| template.render(&row))
+            .map_err(|error| error.to_string())
     }
 
     #[test]

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use mesita_api::kept_container::{Hook, Hooks};
 
+use crate::reader::FileError;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::env_file::EnvFile;
 use crate::reader::model::{HealthTest, Healthcheck, Process};
 use crate::reader::problem::{ProblemKind, WarningKind};
-use crate::reader::texts::{FileError, Texts};
+use crate::reader::texts::Texts;
 use crate::reader::{not_honoured, units};
 
 /// Maximum number of characters of a command that a warning shows.
