@@ -103,7 +103,9 @@ pub async fn down(
     if options.volumes
         && let Some(error) = &subject.file_error
     {
-        reporter.warning(&format!("the compose file cannot be read, so the labels of the volumes decide which belong to the project: {error}"));
+        reporter.warning(&format!(
+            "the compose file cannot be read, so labels decide which volumes belong to the project: {error}"
+        ));
     }
     confirm_other_folder(project, cluster.as_ref(), options, consent, reporter).await?;
     let mut outcome = match &cluster {
