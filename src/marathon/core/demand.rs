@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_base::id::Role;
 use mesita_base::time::Mono;
 
-use super::turns::ReviveQueue;
+use super::revive_queue::ReviveQueue;
 
 /// The missing instances of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -91,6 +91,7 @@ mod reservations;
 mod reservations_tests;
 #[cfg(test)]
 mod restart_tests;
+mod revive_queue;
 mod roles;
 #[cfg(test)]
 mod roles_tests;
@@ -112,7 +113,6 @@ mod task_group;
 mod task_tests;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod unreachable;
 #[cfg(test)]
 mod unreachable_tests;

@@ -1,9 +1,9 @@
-//! Connects the controllers of releases, jobs and operations to the services. `view` answers their questions, and `turns`
+//! Connects the controllers of releases, jobs and operations to the services. `view` answers their questions, and `dispatch`
 //! calls them and carries out their commands.
 
+mod dispatch;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod view;
 
-pub use turns::after_snapshot_restore;
+pub use dispatch::after_snapshot_restore;
