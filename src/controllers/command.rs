@@ -9,12 +9,11 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Now;
 use mesita_definitions::{Instance, OperationsUpdate};
 
-use crate::{RestoredService, View};
+use crate::RestoredService;
 
-/// One call of a controller. The services do not change during a turn; they carry out its commands afterwards, in order.
-pub struct Turn<'a> {
-    /// The services.
-    pub view: &'a View,
+/// The time, the randomness and the output of one call of a controller. The services do not change during the call; the
+/// service framework carries out the commands afterwards, in order.
+pub struct Context {
     /// The time.
     pub now: Now,
     /// The generator of the service framework.
@@ -87,7 +86,7 @@ pub struct Eviction {
     pub cause: &'static str,
 }
 
-impl Turn<'_> {
+impl Context {
     pub(crate) fn propose(&mut self, proposal: Proposal) {
         self.commands.push(Command::Propose(Box::new(proposal)));
     }

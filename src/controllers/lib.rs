@@ -1,7 +1,7 @@
 //! The controllers of the service framework: [`Releases`] of projects, scheduled [`Jobs`], and [`Operations`], which are
 //! transfers of volumes, backups, migration, rebalancing and autoscaling.
 //!
-//! A controller owns what only the leader knows of its work. In a [`Turn`], it reads the services through a [`View`] and
+//! A controller owns what only the leader knows of its work. It reads the services through a view, such as [`AppsView`], and
 //! answers with [`Command`]s, which `mesita_marathon` carries out. It never changes an app or an instance itself, and uses no
 //! clock, disk or network.
 //!
@@ -18,13 +18,24 @@ mod replicas;
 mod view;
 
 pub use agents::{AgentAvailability, KnownAgent, Nodes};
-pub use command::{Command, Eviction, RollbackInputs, Turn};
+pub use command::{Command, Context, Eviction, RollbackInputs};
 pub use instances::{EndedInstance, Health, InstanceView, describe};
 pub use jobs::Jobs;
-pub use operations::{Operations, Records, Scale};
+pub use operations::{
+    Operations, Records, Scale, all_backups, answer_begin, await_reports_after_restore, copy_reasons,
+    dump_services, find_backup, give_up_unplaced, held_instances, held_services, launch_claims,
+    launch_conditions, load_commands, loss_advice, old_copies, recovery_advice, reservation_of,
+    spared_volumes, transfer_of, transfer_reasons, volume_hold, volume_names,
+};
 pub use plan::plan;
 pub use releases::{
-    InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, container_name, contested_port,
-    kept_images, restored_services,
+    InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, container_name,
+    contested_port, kept_images, one_off_app, plan_release, project_names, project_status, restored_services,
+    stopping_tasks,
 };
-pub use view::{Items, ServicesView, View};
+pub use replicas::{
+    has_outdated_task, is_scaled_away, is_up, replica_volumes, replica_wait, replicas_of, spread_refusal,
+};
+pub use view::{
+    AppsView, ClusterView, EvictionView, Items, OperationsView, PlacementView, ReleasesView, VolumesView,
+};

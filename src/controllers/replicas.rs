@@ -3,10 +3,11 @@
 use mesita_api::deploy_policy::NodeProperty;
 use mesita_api::replicas::Role;
 use mesita_api::transfers::{Phase, Purpose, Transfer};
-use mesita_definitions::roles::{ReportedRole, primary_problem};
+use mesita_definitions::roles::{self, ReportedRole};
 use mesita_definitions::{AppSpec, Instance};
 
-use crate::{Health, KnownAgent, View};
+use crate::operations::{machine_loads, room_refusal, transfer_of};
+use crate::{AppsView, ClusterView, Health, KnownAgent, PlacementView};
 
 /// Whether a transfer stops or pauses its services, and could as well do so later. A restore must also work while they are broken.
 pub(crate) fn is_planned_stop(transfer: &Transfer) -> bool {
@@ -19,181 +20,179 @@ pub(crate) fn has_primary(app: &AppSpec) -> bool {
     app.replica.as_ref().is_some_and(|replica| replica.has_primary)
 }
 
-impl View {
-    /// All replicas of the service to which an app belongs. None if it is no replica.
-    pub fn replicas(&self, id: &str) -> Vec<&AppSpec> {
-        match self.app(id).and_then(AppSpec::replica_set_id) {
-            Some(set) => self.replicas_of_service(set),
-            None => Vec::new(),
-        }
+/// All replicas of the service to which an app belongs. None if it is no replica.
+pub fn replicas_of<'a>(view: &'a dyn AppsView, id: &str) -> Vec<&'a AppSpec> {
+    match view.app(id).and_then(AppSpec::replica_set_id) {
+        Some(set) => replicas_of_service(view, set),
+        None => Vec::new(),
     }
+}
 
-    /// The same for the id that they share, such as `/shop/db`.
-    pub(crate) fn replicas_of_service(&self, set: &str) -> Vec<&AppSpec> {
-        let apps = self.app_ids_from(set).take_while(|id| id.starts_with(set)).filter_map(|id| self.app(id));
-        apps.filter(|app| app.replica_set_id() == Some(set)).collect()
+/// The same for the id that they share, such as `/shop/db`.
+pub(crate) fn replicas_of_service<'a>(view: &'a dyn AppsView, set: &str) -> Vec<&'a AppSpec> {
+    let apps = view.app_ids_from(set).take_while(|id| id.starts_with(set)).filter_map(|id| view.app(id));
+    apps.filter(|app| app.replica_set_id() == Some(set)).collect()
+}
+
+/// Whether an id is that of a replica that has gone, because its service has fewer now. A release that scales the service
+/// alone leaves the dependencies of the others as they are.
+pub fn is_scaled_away(view: &dyn AppsView, id: &str) -> bool {
+    let Some((set, slot)) = mesita_api::replicas::split_name(id) else { return false };
+    let count = view.app(&format!("{set}-1")).and_then(|first| first.deploy.numbered_replicas);
+    view.app(id).is_none() && count.is_some_and(|count| slot > count)
+}
+
+/// Whether an app is a replica that runs as the primary.
+pub(crate) fn is_primary(view: &dyn AppsView, id: &str) -> bool {
+    view.statuses(id).any(|status| status.role == Some(Role::Primary))
+}
+
+/// What a replica says of itself.
+pub(crate) fn role_of(view: &dyn AppsView, id: &str) -> Option<Role> {
+    view.statuses(id).find_map(|status| status.role)
+}
+
+/// Why the service of a replica does not have exactly one primary, although it should.
+pub(crate) fn primary_problem(view: &dyn AppsView, app: &AppSpec) -> Option<String> {
+    if !has_primary(app) {
+        return None;
     }
+    let mut replicas = replicas_of(view, app.id());
+    let declared = app.deploy.numbered_replicas.map_or(replicas.len(), |count| count as usize);
+    replicas.retain(|replica| replica.instances() > 0);
+    let roles = replicas.iter().map(|one| ReportedRole {
+        replica: one.id().rsplit('/').next().unwrap_or_default(),
+        role: role_of(view, one.id()),
+    });
+    roles::primary_problem(&Vec::from_iter(roles), declared)
+}
 
-    /// Whether an id is that of a replica that has gone, because its service has fewer now. A release that scales the service
-    /// alone leaves the dependencies of the others as they are.
-    pub fn is_scaled_away(&self, id: &str) -> bool {
-        let Some((set, slot)) = mesita_api::replicas::split_name(id) else { return false };
-        let count = self.app(&format!("{set}-1")).and_then(|first| first.deploy.numbered_replicas);
-        self.app(id).is_none() && count.is_some_and(|count| slot > count)
+/// The id of a replica that `mesita stop` has removed from the service of this one.
+pub(crate) fn removed_replica(view: &dyn AppsView, app: &AppSpec) -> Option<String> {
+    let set = app.replica_set_id()?;
+    let mut ids = (1..=app.deploy.numbered_replicas?).map(|slot| format!("{set}-{slot}"));
+    ids.find(|id| view.app(id).is_none())
+}
+
+/// Whether a replica is healthy, and nothing is about to stop it.
+pub fn is_up(view: &dyn ClusterView, app: &AppSpec) -> bool {
+    let mut transfers = app.volumes().filter_map(|volume| transfer_of(view, volume));
+    app.instances() > 0
+        && view.statuses(app.id()).any(|status| status.is_ready && status.is_probed)
+        && !transfers.any(|one| one.holds_services() || one.phase == Phase::Finishing && is_planned_stop(one))
+}
+
+/// Whether an app has a task of an earlier configuration.
+pub fn has_outdated_task(view: &dyn AppsView, id: &str) -> bool {
+    view.live_instances(id).any(|instance| Some(instance.version_ns) < view.config_ns(id))
+}
+
+/// Why no update, drain or transfer may stop a replica now. A user who stops or removes it is obeyed.
+pub fn replica_wait(view: &dyn ClusterView, id: &str) -> Option<String> {
+    let app = view
+        .app(id)
+        .filter(|app| app.replica.is_some() && app.instances() > 0 && !view.is_shutting_down())?;
+    // The record of a task that a new leader has not heard of may be old.
+    let own =
+        view.statuses(id).find(|own| own.is_probed || !own.confirmed && !own.is_over && !own.killing)?;
+    // It may need the update to recover. But it may also be unhealthy because it has lost its primary, and be the next one.
+    let is_repair = own.health == Health::Unhealthy
+        && has_outdated_task(view, id)
+        && view.nodes().get(&own.instance.agent_id).is_some_and(KnownAgent::takes_tasks);
+    let is_down = |other: &&AppSpec| match is_repair {
+        true => !view.statuses(other.id()).any(|status| status.is_probed && status.confirmed),
+        false => !is_up(view, other),
+    };
+    // The transfer of a volume that replicas share must stop them all.
+    let held = app.volumes().filter_map(|volume| transfer_of(view, volume)).find(|one| one.holds_services());
+    let mut others = replicas_of(view, id).into_iter().filter(|other| {
+        other.id() != id && held.is_none_or(|held| held.services.iter().all(|one| one != other.id()))
+    });
+    let down = removed_replica(view, app).or_else(|| Some(others.clone().find(is_down)?.id().to_owned()));
+    if let Some(down) = down {
+        return Some(format!(
+            "{id} runs on until {down} is healthy, because only one replica may be down; `mesita stop` overrules that"
+        ));
     }
+    let next = others.find(|other| {
+        is_primary(view, id) && !is_primary(view, other.id()) && has_outdated_task(view, other.id())
+    })?;
+    Some(format!("{id} is the primary, and runs on until {} is updated", next.id()))
+}
 
-    /// Whether an app is a replica that runs as the primary.
-    pub(crate) fn is_primary(&self, id: &str) -> bool {
-        self.statuses(id).any(|status| status.role == Some(Role::Primary))
-    }
+/// The same for the services that a transfer is about to stop.
+pub(crate) fn transfer_wait(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> {
+    transfer.services.iter().filter(|_| is_planned_stop(transfer)).find_map(|id| replica_wait(view, id))
+}
 
-    /// What a replica says of itself.
-    pub(crate) fn role_of(&self, id: &str) -> Option<Role> {
-        self.statuses(id).find_map(|status| status.role)
-    }
+/// The volumes that the replicas have in the place of a volume of one of them. Without a primary there are none, because
+/// nothing says that the replicas have the same data: they may be shards.
+pub fn replica_volumes<'a>(view: &'a dyn ClusterView, volume: &str) -> Vec<(&'a AppSpec, &'a str)> {
+    let owners = view.apps_with_volume(volume).filter_map(|id| view.app(id)).filter(|app| has_primary(app));
+    let mut places =
+        owners.filter_map(|app| Some((app.id(), app.volumes().position(|name| name == volume)?)));
+    let Some((id, place)) = places.next() else { return Vec::new() };
+    replicas_of(view, id).into_iter().filter_map(|app| Some((app, app.volumes().nth(place)?))).collect()
+}
 
-    /// Why the service of a replica does not have exactly one primary, although it should.
-    pub(crate) fn primary_problem(&self, app: &AppSpec) -> Option<String> {
-        if !has_primary(app) {
-            return None;
-        }
-        let mut replicas = self.replicas(app.id());
-        let declared = app.deploy.numbered_replicas.map_or(replicas.len(), |count| count as usize);
-        replicas.retain(|replica| replica.instances() > 0);
-        let roles = replicas.iter().map(|one| ReportedRole {
-            replica: one.id().rsplit('/').next().unwrap_or_default(),
-            role: self.role_of(one.id()),
+/// How many other replicas have their tasks or their data on the host of an agent, in its zones, and on the agent itself.
+/// `placed` are instances that are about to be launched.
+pub(crate) fn replicas_near(
+    view: &dyn PlacementView,
+    id: &str,
+    agent: &KnownAgent,
+    placed: &[Instance],
+) -> [usize; 3] {
+    let mut counts = [0; 3];
+    for other in replicas_of(view, id).into_iter().filter(|other| other.id() != id) {
+        let mut instances = view.live_instances(other.id()).chain(view.launching()).chain(placed);
+        let of_task = instances.find(|one| one.app_id == other.id()).map(|one| (&one.host, &one.agent_id));
+        let of_data = other
+            .volumes()
+            .find_map(|volume| view.state().volumes().get(volume))
+            .map(|one| (&one.host, &one.agent_id));
+        let Some((host, agent_id)) = of_task.or(of_data) else { continue };
+        let labels = other.deploy.spread.iter().filter_map(|text| match NodeProperty::parse(text)? {
+            NodeProperty::Attribute(name) => Some(name),
+            NodeProperty::Name => None,
         });
-        primary_problem(&Vec::from_iter(roles), declared)
-    }
-
-    /// The id of a replica that `mesita stop` has removed from the service of this one.
-    pub(crate) fn removed_replica(&self, app: &AppSpec) -> Option<String> {
-        let set = app.replica_set_id()?;
-        let mut ids = (1..=app.deploy.numbered_replicas?).map(|slot| format!("{set}-{slot}"));
-        ids.find(|id| self.app(id).is_none())
-    }
-
-    /// Whether a replica is healthy, and nothing is about to stop it.
-    pub fn is_up(&self, app: &AppSpec) -> bool {
-        let mut transfers = app.volumes().filter_map(|volume| self.transfer_of(volume));
-        app.instances() > 0
-            && self.statuses(app.id()).any(|status| status.is_ready && status.is_probed)
-            && !transfers
-                .any(|one| one.holds_services() || one.phase == Phase::Finishing && is_planned_stop(one))
-    }
-
-    /// Whether an app has a task of an earlier configuration.
-    pub fn has_outdated_task(&self, id: &str) -> bool {
-        self.live_instances(id).any(|instance| Some(instance.version_ns) < self.config_ns(id))
-    }
-
-    /// Why no update, drain or transfer may stop a replica now. A user who stops or removes it is obeyed.
-    pub fn replica_wait(&self, id: &str) -> Option<String> {
-        let app =
-            self.app(id).filter(|app| app.replica.is_some() && app.instances() > 0 && !self.ends_all())?;
-        // The record of a task that a new leader has not heard of may be old.
-        let own =
-            self.statuses(id).find(|own| own.is_probed || !own.confirmed && !own.is_over && !own.killing)?;
-        // It may need the update to recover. But it may also be unhealthy because it has lost its primary, and be the next one.
-        let is_repair = own.health == Health::Unhealthy
-            && self.has_outdated_task(id)
-            && self.nodes().get(&own.instance.agent_id).is_some_and(KnownAgent::takes_tasks);
-        let is_down = |other: &&AppSpec| match is_repair {
-            true => !self.statuses(other.id()).any(|status| status.is_probed && status.confirmed),
-            false => !self.is_up(other),
+        let zones = |agent: &KnownAgent| {
+            labels.clone().map(|name| agent.text_attribute(&name)).chain([agent.zone()]).collect::<Vec<_>>()
         };
-        // The transfer of a volume that replicas share must stop them all.
-        let held =
-            app.volumes().filter_map(|volume| self.transfer_of(volume)).find(|one| one.holds_services());
-        let mut others = self.replicas(id).into_iter().filter(|other| {
-            other.id() != id && held.is_none_or(|held| held.services.iter().all(|one| one != other.id()))
-        });
-        let down = self.removed_replica(app).or_else(|| Some(others.clone().find(is_down)?.id().to_owned()));
-        if let Some(down) = down {
-            return Some(format!(
-                "{id} runs on until {down} is healthy, because only one replica may be down; `mesita stop` overrules that"
-            ));
-        }
-        let next = others.find(|other| {
-            self.is_primary(id) && !self.is_primary(other.id()) && self.has_outdated_task(other.id())
-        })?;
-        Some(format!("{id} is the primary, and runs on until {} is updated", next.id()))
+        let pairs = view.nodes().get(agent_id).into_iter().flat_map(zones).zip(zones(agent));
+        counts[0] += usize::from(*host == agent.info.hostname);
+        counts[1] += pairs.filter(|(theirs, own)| own.is_some() && theirs == own).count();
+        counts[2] += usize::from(agent_id == agent.id());
     }
+    counts
+}
 
-    /// The same for the services that a transfer is about to stop.
-    pub(crate) fn transfer_wait(&self, transfer: &Transfer) -> Option<String> {
-        transfer.services.iter().filter(|_| is_planned_stop(transfer)).find_map(|id| self.replica_wait(id))
+/// Why a replica does not start on an agent. Its data would bind it there, so it waits for the offer of a better one.
+pub fn spread_refusal(
+    view: &dyn PlacementView,
+    app: &AppSpec,
+    agent_id: &str,
+    placed: &[Instance],
+) -> Option<String> {
+    app.replica.as_ref()?;
+    let here = replicas_near(view, app.id(), view.nodes().get(agent_id)?, placed);
+    let home = app.volumes().find_map(|volume| view.state().volumes().get(volume));
+    if home.is_none()
+        && app.is_placed()
+        && app.deploy.instances_per_node().is_some_and(|most| here[2] >= most)
+    {
+        return Some("it has as many replicas as max_replicas_per_node allows".to_owned());
     }
-
-    /// The volumes that the replicas have in the place of a volume of one of them. Without a primary there are none, because
-    /// nothing says that the replicas have the same data: they may be shards.
-    pub fn replica_volumes(&self, volume: &str) -> Vec<(&AppSpec, &str)> {
-        let owners =
-            self.apps_with_volume(volume).filter_map(|id| self.app(id)).filter(|app| has_primary(app));
-        let mut places =
-            owners.filter_map(|app| Some((app.id(), app.volumes().position(|name| name == volume)?)));
-        let Some((id, place)) = places.next() else { return Vec::new() };
-        self.replicas(id).into_iter().filter_map(|app| Some((app, app.volumes().nth(place)?))).collect()
-    }
-
-    /// How many other replicas have their tasks or their data on the host of an agent, in its zones, and on the agent itself.
-    /// `placed` are instances that are about to be launched.
-    pub(crate) fn replicas_near(&self, id: &str, agent: &KnownAgent, placed: &[Instance]) -> [usize; 3] {
-        let mut counts = [0; 3];
-        for other in self.replicas(id).into_iter().filter(|other| other.id() != id) {
-            let mut instances = self.live_instances(other.id()).chain(self.launching()).chain(placed);
-            let of_task =
-                instances.find(|one| one.app_id == other.id()).map(|one| (&one.host, &one.agent_id));
-            let of_data = other
-                .volumes()
-                .find_map(|volume| self.state().volumes().get(volume))
-                .map(|one| (&one.host, &one.agent_id));
-            let Some((host, agent_id)) = of_task.or(of_data) else { continue };
-            let labels = other.deploy.spread.iter().filter_map(|text| match NodeProperty::parse(text)? {
-                NodeProperty::Attribute(name) => Some(name),
-                NodeProperty::Name => None,
-            });
-            let zones = |agent: &KnownAgent| {
-                labels
-                    .clone()
-                    .map(|name| agent.text_attribute(&name))
-                    .chain([agent.zone()])
-                    .collect::<Vec<_>>()
-            };
-            let pairs = self.nodes().get(agent_id).into_iter().flat_map(zones).zip(zones(agent));
-            counts[0] += usize::from(*host == agent.info.hostname);
-            counts[1] += pairs.filter(|(theirs, own)| own.is_some() && theirs == own).count();
-            counts[2] += usize::from(agent_id == agent.id());
-        }
-        counts
-    }
-
-    /// Why a replica does not start on an agent. Its data would bind it there, so it waits for the offer of a better one.
-    pub fn spread_refusal(&self, app: &AppSpec, agent_id: &str, placed: &[Instance]) -> Option<String> {
-        app.replica.as_ref()?;
-        let here = self.replicas_near(app.id(), self.nodes().get(agent_id)?, placed);
-        let home = app.volumes().find_map(|volume| self.state().volumes().get(volume));
-        if home.is_none()
-            && app.is_placed()
-            && app.deploy.instances_per_node().is_some_and(|most| here[2] >= most)
-        {
-            return Some("it has as many replicas as max_replicas_per_node allows".to_owned());
-        }
-        let loads = std::cell::LazyCell::new(|| self.loads());
-        let better = self.nodes().active().find(|agent| {
-            home.is_none_or(|home| home.host == agent.info.hostname)
-                && self.replicas_near(app.id(), agent, placed) < here
-                && self
-                    .image_problem(&Instance {
-                        app_id: app.id().to_owned(),
-                        ..self.planned_instance(app, agent)
-                    })
-                    .is_none()
-                && loads
-                    .get(agent.id())
-                    .is_some_and(|load| self.room_refusal(app, agent, &[], load.with(app, 1)).is_none())
-        })?;
-        Some(format!("{} is further from the other replicas", better.machine().name))
-    }
+    let loads = std::cell::LazyCell::new(|| machine_loads(view));
+    let better = view.nodes().active().find(|agent| {
+        home.is_none_or(|home| home.host == agent.info.hostname)
+            && replicas_near(view, app.id(), agent, placed) < here
+            && view
+                .image_problem(&Instance { app_id: app.id().to_owned(), ..view.planned_instance(app, agent) })
+                .is_none()
+            && loads
+                .get(agent.id())
+                .is_some_and(|load| room_refusal(view, app, agent, &[], load.with(app, 1)).is_none())
+    })?;
+    Some(format!("{} is further from the other replicas", better.machine().name))
 }

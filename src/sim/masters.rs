@@ -262,8 +262,7 @@ impl Process {
             RequestedChange::Apps { apps, upgrade } => clients::plan(state, deployment, &apps, upgrade, now),
             RequestedChange::Project(change) => match term
                 .services
-                .view()
-                .plan_release(state, PROJECT, &change, "client", deployment, now.wall)
+                .plan_request(state, PROJECT, &change, "client", deployment, now.wall)
             {
                 Ok(planned) => planned.plan,
                 // The project does not exist, or is being deleted.

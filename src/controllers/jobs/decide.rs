@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::progress::{JobDefinition, Jobs};
 use crate::instances::exit_code;
-use crate::{InstanceView, View, describe};
+use crate::{AppsView, InstanceView, describe};
 
 /// Delay up to which a run counts as due, and not as missed. It covers an election and the restart of a single master.
 const MAX_DELAY: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Collects the parts of an update.
 pub(super) struct JobDraft<'a> {
-    view: &'a View,
+    view: &'a dyn AppsView,
     state: &'a State,
     /// `None` if the app was removed, or is no job any more.
     definition: Option<&'a JobDefinition>,
@@ -44,7 +44,13 @@ pub(super) struct JobDraft<'a> {
 }
 
 impl<'a> JobDraft<'a> {
-    pub(super) fn new(jobs: &'a Jobs, view: &'a View, state: &'a State, id: &str, now: Timestamp) -> Self {
+    pub(super) fn new(
+        jobs: &'a Jobs,
+        view: &'a dyn AppsView,
+        state: &'a State,
+        id: &str,
+        now: Timestamp,
+    ) -> Self {
         let record = state.jobs().by_id().get(id).map(AsRef::as_ref);
         let open = record.iter().flat_map(|record| &record.runs).filter(|run| run.is_open);
         let mut runs: Vec<Run> = open.map(read_run).collect();
@@ -78,7 +84,7 @@ impl<'a> JobDraft<'a> {
             return;
         }
         self.advance_runs();
-        if !self.view.ends_all() {
+        if !self.view.is_shutting_down() {
             self.add_due_run();
             self.advance_runs();
         }
@@ -206,13 +212,13 @@ impl<'a> JobDraft<'a> {
             self.overlap() == Overlap::Allow || self.runs[..index].iter().all(|one| one.outcome.is_some());
         // An end in the future means that the clock was set back.
         let has_paused = end.is_none_or(|end| self.now.since(end.time.0) >= delay || end.time.0 > self.now);
-        if has_turn && has_paused && !self.view.ends_all() {
+        if has_turn && has_paused && !self.view.is_shutting_down() {
             self.begin_attempt(index);
         }
     }
 
     fn has_task(&self, app_id: &str) -> bool {
-        self.view.statuses(app_id).any(|status| !status.is_over) || self.view.has_unrecorded(app_id)
+        self.view.statuses(app_id).any(|status| !status.is_over) || self.view.has_unrecorded_launch(app_id)
     }
 
     fn end(&self, outcome: Outcome, message: String) -> AttemptEnd {
@@ -293,12 +299,12 @@ impl<'a> JobDraft<'a> {
     }
 }
 
-fn status_of_attempt<'a>(view: &'a View, app_id: &str) -> Option<InstanceView<'a>> {
+fn status_of_attempt<'a>(view: &'a dyn AppsView, app_id: &str) -> Option<InstanceView<'a>> {
     view.statuses(app_id).max_by_key(|status| (status.instance.end.is_some(), !status.removal_proposed))
 }
 
 /// The task that the app of an attempt has now.
-pub(super) fn task_of_attempt(view: &View, app_id: &str) -> Option<AttemptTask> {
+pub(super) fn task_of_attempt(view: &dyn AppsView, app_id: &str) -> Option<AttemptTask> {
     status_of_attempt(view, app_id).map(|status| AttemptTask {
         id: status.instance.task_id.clone(),
         agent_id: status.instance.agent_id.clone(),

@@ -13,7 +13,7 @@ use mesita_definitions::{AppSpec, Apps, State};
 
 use super::decide::JobDraft;
 use crate::command::Proposal;
-use crate::{InstanceView, Turn, View};
+use crate::{AppsView, Context, InstanceView};
 
 /// Interval at which the framework looks at a job with open runs even if nothing happens.
 const OPEN_RUN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -113,8 +113,8 @@ impl Jobs {
     }
 
     /// Proposes an update for each job that needs one.
-    pub fn advance(&mut self, turn: &mut Turn<'_>) {
-        let (view, now) = (turn.view, turn.now);
+    pub fn advance(&mut self, view: &dyn AppsView, context: &mut Context) {
+        let now = context.now;
         self.last_time = now.wall;
         if self.next_deadline().is_none_or(|at| at > now.mono) {
             return;
@@ -135,7 +135,7 @@ impl Jobs {
             let wake = update.is_none().then(|| now.mono.after(sleep));
             self.jobs.entry(id).or_default().wake = wake;
             if let Some(update) = update {
-                turn.propose(Proposal::Job(Box::new(update)));
+                context.propose(Proposal::Job(Box::new(update)));
             }
         }
         self.next_check = self.jobs.values().filter_map(|job| job.wake).min();
@@ -143,41 +143,33 @@ impl Jobs {
 
     /// Ends the attempt of an instance that is about to be removed, unless its task cannot have run. This removes the app of the
     /// attempt before its instance, so that no leader launches it a second time.
-    pub fn interrupt(&self, view: &View, status: InstanceView<'_>) -> Option<JobUpdate> {
+    pub fn interrupt(&self, view: &dyn AppsView, status: InstanceView<'_>) -> Option<JobUpdate> {
         let app_id = &status.instance.app_id;
         let id = view.stored_apps().get(app_id)?.definition.labels.get(JOB).filter(|_| !status.is_over)?;
-        let (outcome, message) = view.interruption(&status)?;
+        let (outcome, message) = interruption(view, &status)?;
         let mut draft = JobDraft::new(self, view, view.state(), id, self.last_time);
         draft.interrupt(app_id, outcome, message);
         Some(JobUpdate { revision: None, ..draft.finish()? })
     }
 }
 
-impl View {
-    /// What has become of a task that has no exit code. `None` if it has never reached its agent.
-    fn interruption(&self, status: &InstanceView<'_>) -> Option<(Outcome, String)> {
-        let (instance, has_run) = (&status.instance, status.started.is_some());
-        let (host, state) = (&instance.host, status.state.as_str_name());
-        Some(match status.state {
-            _ if status.killing && has_run && !self.ends_all() => {
-                (Outcome::Cancelled, "its task was killed".to_owned())
-            }
-            TaskState::TaskFailed | TaskState::TaskError if !has_run => {
-                let missing = self.image_problem(instance).map(|problem| format!(": {problem}"));
-                (
-                    Outcome::Failed,
-                    format!("its task could not start on {host}{}", missing.unwrap_or_default()),
-                )
-            }
-            TaskState::TaskStaging
-            | TaskState::TaskDropped
-            | TaskState::TaskUnknown
-            | TaskState::TaskLost
-                if !has_run && !status.killing =>
-            {
-                return None;
-            }
-            _ => (Outcome::Lost, format!("its task on {host} is {state}, and has no exit code")),
-        })
-    }
+/// What has become of a task that has no exit code. `None` if it has never reached its agent.
+fn interruption(view: &dyn AppsView, status: &InstanceView<'_>) -> Option<(Outcome, String)> {
+    let (instance, has_run) = (&status.instance, status.started.is_some());
+    let (host, state) = (&instance.host, status.state.as_str_name());
+    Some(match status.state {
+        _ if status.killing && has_run && !view.is_shutting_down() => {
+            (Outcome::Cancelled, "its task was killed".to_owned())
+        }
+        TaskState::TaskFailed | TaskState::TaskError if !has_run => {
+            let missing = view.image_problem(instance).map(|problem| format!(": {problem}"));
+            (Outcome::Failed, format!("its task could not start on {host}{}", missing.unwrap_or_default()))
+        }
+        TaskState::TaskStaging | TaskState::TaskDropped | TaskState::TaskUnknown | TaskState::TaskLost
+            if !has_run && !status.killing =>
+        {
+            return None;
+        }
+        _ => (Outcome::Lost, format!("its task on {host} is {state}, and has no exit code")),
+    })
 }

@@ -9,12 +9,12 @@ use mesita_definitions::jobs::{JobUpdate, read_run};
 
 use super::decide::{JobDraft, task_of_attempt};
 use super::progress::{JobDefinition, Jobs};
-use crate::View;
+use crate::AppsView;
 
 impl Jobs {
     /// All jobs, each with its open runs and the last one that has started and ended.
     #[must_use]
-    pub fn job_summaries(&self, view: &View, now: Now) -> Vec<JobStatus> {
+    pub fn job_summaries(&self, view: &dyn AppsView, now: Now) -> Vec<JobStatus> {
         let summary = |mut job: JobStatus| {
             let ended = job.runs.iter().rfind(|run| run.outcome.is_some() && !run.attempts.is_empty());
             let last = ended.map(|run| run.number);
@@ -28,7 +28,7 @@ impl Jobs {
     ///
     /// # Errors
     /// There is no such job.
-    pub fn job_status(&self, view: &View, id: &str, now: Now) -> Result<JobStatus, MarathonError> {
+    pub fn job_status(&self, view: &dyn AppsView, id: &str, now: Now) -> Result<JobStatus, MarathonError> {
         let definition = self.job(id)?;
         let records = view.state().jobs().by_id().get(id).into_iter().flat_map(|record| &record.runs);
         let mut runs: Vec<Run> = records.map(read_run).collect();
@@ -62,7 +62,7 @@ impl Jobs {
     /// There is no such job, or its rule for overlaps would skip the run.
     pub fn plan_run(
         &self,
-        view: &View,
+        view: &dyn AppsView,
         state: &State,
         id: &str,
         author: &str,

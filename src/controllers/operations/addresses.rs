@@ -4,7 +4,7 @@
 //! machine it is, and the address lets the agents of one machine share its engine and its ports. Addresses can be compared
 //! only because the leader keeps them current:
 //!
-//! - `View::readdress_volumes` changes the places of volumes, their copies and the open transfers in one update. It is the
+//! - [`readdress_volumes`] changes the places of volumes, their copies and the open transfers in one update. It is the
 //!   first part of each check of the operations, so no other part sees a volume with two addresses.
 //! - [`Operations::readdress_instances`] changes instances and reservations. Until then, [`Operations::address_refusal`]
 //!   keeps launches from the machine, because they would overlook the ports and the data that its instances use.
@@ -15,7 +15,7 @@ use mesita_definitions::{Instance, Reservation, VolumeLocation};
 use super::progress::Operations;
 use super::records::RecordsDraft;
 use crate::command::Proposal;
-use crate::{Command, KnownAgent, Turn, View};
+use crate::{ClusterView, Command, Context, KnownAgent};
 
 /// Whether instances and reservations have the addresses of their agents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,16 +47,20 @@ impl Operations {
 
     /// Proposes the new addresses of instances and reservations. These proposals replace whole records, so they wait while the
     /// framework `has_open_proposal`, which may change the same ones.
-    pub fn readdress_instances(&mut self, turn: &mut Turn<'_>, has_open_proposal: bool) {
+    pub fn readdress_instances(
+        &mut self,
+        view: &dyn ClusterView,
+        context: &mut Context,
+        has_open_proposal: bool,
+    ) {
         if self.addresses == AddressCheck::Recording && has_open_proposal {
             return;
         }
-        let view = turn.view;
-        let instances: Vec<Instance> = view.readdressed_instances().collect();
-        let reservations = view.readdressed_reservations();
+        let instances: Vec<Instance> = readdressed_instances(view).collect();
+        let reservations = readdressed_reservations(view);
         if instances.is_empty() && reservations.is_empty() {
             if std::mem::take(&mut self.addresses) == AddressCheck::Recording {
-                turn.commands.push(Command::ReviveOffers);
+                context.commands.push(Command::ReviveOffers);
             }
             return;
         }
@@ -65,91 +69,89 @@ impl Operations {
             return;
         }
         for instance in instances {
-            turn.propose(Proposal::RecordInstance(Box::new(instance)));
+            context.propose(Proposal::RecordInstance(Box::new(instance)));
         }
         if !reservations.is_empty() {
             let mut draft = RecordsDraft::new(view.state());
             draft.update.reservations = reservations;
-            turn.commands.push(Command::Record(Box::new(draft.finish())));
+            context.commands.push(Command::Record(Box::new(draft.finish())));
         }
     }
 
     /// Why no instance may start on the machine with this address yet.
-    pub fn address_refusal(&self, view: &View, host: &str) -> Option<String> {
-        if self.checks_addresses() && view.readdressed_instances().any(|instance| instance.host == host) {
+    pub fn address_refusal(&self, view: &dyn ClusterView, host: &str) -> Option<String> {
+        if self.checks_addresses() && readdressed_instances(view).any(|instance| instance.host == host) {
             return Some("the masters still record its new address".to_owned());
         }
         None
     }
 }
 
-impl View {
-    /// The address of an agent, if it is not the `recorded` one any more.
-    fn new_address(&self, agent_id: &str, recorded: &str) -> Option<String> {
-        let address = self.nodes().address(agent_id, recorded);
-        (address != recorded).then(|| address.to_owned())
-    }
+/// The address of an agent, if it is not the `recorded` one any more.
+fn new_address(view: &dyn ClusterView, agent_id: &str, recorded: &str) -> Option<String> {
+    let address = view.nodes().address(agent_id, recorded);
+    (address != recorded).then(|| address.to_owned())
+}
 
-    /// The instances that have an old address, each with the new one.
-    fn readdressed_instances(&self) -> impl Iterator<Item = Instance> + use<'_> {
-        let state = self.state();
-        state.instances().values().filter_map(move |instance| {
-            let host = self.new_address(&instance.agent_id, &instance.host)?;
-            // The registry refuses an instance of a removed app, and would give a place to a volume that a user has given up.
-            let is_recordable = state.apps().contains_key(&instance.app_id)
-                && instance.volumes.iter().all(|name| state.volumes().contains_key(name));
-            is_recordable.then(|| Instance { host, ..Instance::clone(instance) })
-        })
-    }
+/// The instances that have an old address, each with the new one.
+fn readdressed_instances(view: &dyn ClusterView) -> impl Iterator<Item = Instance> + use<'_> {
+    let state = view.state();
+    state.instances().values().filter_map(move |instance| {
+        let host = new_address(view, &instance.agent_id, &instance.host)?;
+        // The registry refuses an instance of a removed app, and would give a place to a volume that a user has given up.
+        let is_recordable = state.apps().contains_key(&instance.app_id)
+            && instance.volumes.iter().all(|name| state.volumes().contains_key(name));
+        is_recordable.then(|| Instance { host, ..Instance::clone(instance) })
+    })
+}
 
-    /// The reservations that have an old address, each with the new one.
-    fn readdressed_reservations(&self) -> Vec<Reservation> {
-        // Masters of earlier versions may not know the update. Reservations are found by agent id, so that does no harm.
-        if !self.has_copy_records() {
-            return Vec::new();
+/// The reservations that have an old address, each with the new one.
+fn readdressed_reservations(view: &dyn ClusterView) -> Vec<Reservation> {
+    // Masters of earlier versions may not know the update. Reservations are found by agent id, so that does no harm.
+    if !view.has_copy_records() {
+        return Vec::new();
+    }
+    let readdressed = view.state().reservations().iter().filter_map(|reservation| {
+        let host = new_address(view, &reservation.agent_id, &reservation.host)?;
+        Some(Reservation { host, ..Reservation::clone(reservation) })
+    });
+    readdressed.collect()
+}
+
+/// The update that gives new addresses to the places of volumes, their copies and the open transfers.
+pub(super) fn readdress_volumes(view: &dyn ClusterView) -> Option<RecordsDraft> {
+    let records = view.records();
+    let is_outdated = |machine: &Machine| new_address(view, &machine.agent_id, &machine.host).is_some();
+    let mut draft = RecordsDraft::new(view.state());
+    for place in view.state().volumes().values() {
+        if let Some(host) = new_address(view, &place.agent_id, &place.host) {
+            draft.update.volumes.push(VolumeLocation { host, ..place.clone() });
+            // A `volume rm` that the registry has not recorded yet must not be undone.
+            draft.update.placed_volumes.push(place.name.clone());
         }
-        let readdressed = self.state().reservations().iter().filter_map(|reservation| {
-            let host = self.new_address(&reservation.agent_id, &reservation.host)?;
-            Some(Reservation { host, ..Reservation::clone(reservation) })
-        });
-        readdressed.collect()
     }
-
-    /// The update that gives new addresses to the places of volumes, their copies and the open transfers.
-    pub(super) fn readdress_volumes(&self) -> Option<RecordsDraft> {
-        let records = self.records();
-        let is_outdated = |machine: &Machine| self.new_address(&machine.agent_id, &machine.host).is_some();
-        let mut draft = RecordsDraft::new(self.state());
-        for place in self.state().volumes().values() {
-            if let Some(host) = self.new_address(&place.agent_id, &place.host) {
-                draft.update.volumes.push(VolumeLocation { host, ..place.clone() });
-                // A `volume rm` that the registry has not recorded yet must not be undone.
-                draft.update.placed_volumes.push(place.name.clone());
+    for (name, record) in &records.volumes {
+        if record.all_copies().map(|copy| &copy.machine).chain(&record.awaited).any(is_outdated) {
+            let record = draft.volume(records, name);
+            let copies = record.current.iter_mut().chain(&mut record.copies);
+            for machine in copies.map(|copy| &mut copy.machine).chain(&mut record.awaited) {
+                readdress(view, machine);
             }
         }
-        for (name, record) in &records.volumes {
-            if record.all_copies().map(|copy| &copy.machine).chain(&record.awaited).any(is_outdated) {
-                let record = draft.volume(records, name);
-                let copies = record.current.iter_mut().chain(&mut record.copies);
-                for machine in copies.map(|copy| &mut copy.machine).chain(&mut record.awaited) {
-                    self.readdress(machine);
-                }
-            }
-        }
-        for transfer in records.open_transfers() {
-            if is_outdated(&transfer.from) || is_outdated(&transfer.to) {
-                let mut transfer = transfer.clone();
-                self.readdress(&mut transfer.from);
-                self.readdress(&mut transfer.to);
-                draft.put_transfer(&transfer);
-            }
-        }
-        draft.has_changes().then_some(draft)
     }
-
-    fn readdress(&self, machine: &mut Machine) {
-        if let Some(host) = self.new_address(&machine.agent_id, &machine.host) {
-            machine.host = host;
+    for transfer in records.open_transfers() {
+        if is_outdated(&transfer.from) || is_outdated(&transfer.to) {
+            let mut transfer = transfer.clone();
+            readdress(view, &mut transfer.from);
+            readdress(view, &mut transfer.to);
+            draft.put_transfer(&transfer);
         }
+    }
+    draft.has_changes().then_some(draft)
+}
+
+fn readdress(view: &dyn ClusterView, machine: &mut Machine) {
+    if let Some(host) = new_address(view, &machine.agent_id, &machine.host) {
+        machine.host = host;
     }
 }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
-use crate::{Command, Turn, View};
+use crate::{AppsView, ClusterView, Command, Context};
 
 /// Interval between samples of the load.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -90,14 +90,14 @@ impl Autoscaler {
     }
 
     /// Handles the answer to [`Command::MeasureLoad`].
-    pub(super) fn on_load(&mut self, view: &View, sample: LoadSample, now: Now) {
+    pub(super) fn on_load(&mut self, view: &dyn ClusterView, sample: LoadSample, now: Now) {
         self.is_measuring = false;
         if let Some((since, before)) = self.last.take() {
             for (id, demands) in &mut self.apps {
                 let Some((app, policy)) = view.app(id).and_then(|app| Some((app, policy_of(app)?))) else {
                     continue;
                 };
-                let (demand, is_complete) = view.demand_of(app, policy, (&before, &sample), since, now.mono);
+                let (demand, is_complete) = recommend(view, app, policy, (&before, &sample), since, now.mono);
                 let is_rising = demand.instances > app.definition.instances;
                 // A part of the load can only show that more is needed.
                 if is_complete || is_rising {
@@ -117,9 +117,14 @@ impl Autoscaler {
         self.last = Some((now.mono, sample));
     }
 
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
-        self.measure_load(turn, agenda);
+    pub(super) fn advance(
+        &mut self,
+        view: &dyn ClusterView,
+        context: &mut Context,
+        agenda: &mut Agenda,
+    ) -> Option<RecordsDraft> {
+        let now = context.now;
+        self.measure_load(view, context, agenda);
         let mut draft = RecordsDraft::new(view.state());
         let (scales, apps) = (&view.records().scales, &self.apps);
         scales
@@ -143,8 +148,8 @@ impl Autoscaler {
         (!draft.update.records.is_empty()).then_some(draft)
     }
 
-    fn measure_load(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) {
-        let (view, now) = (turn.view, turn.now.mono);
+    fn measure_load(&mut self, view: &dyn ClusterView, context: &mut Context, agenda: &mut Agenda) {
+        let now = context.now.mono;
         if self.apps.is_empty() {
             self.last = None;
             return;
@@ -168,11 +173,16 @@ impl Autoscaler {
             .filter(|(_, agent)| needs_requests && agent.is_reachable)
             .map(|(id, _)| id.clone())
             .collect();
-        turn.commands.push(Command::MeasureLoad { cpu_agents, ingress_agents });
+        context.commands.push(Command::MeasureLoad { cpu_agents, ingress_agents });
     }
 
     /// The next number of an app's instances with its reason, or why the number stays. `None` without a policy.
-    fn scaling_step(&self, view: &View, id: &str, now: Now) -> Option<Result<(u32, String), String>> {
+    fn scaling_step(
+        &self,
+        view: &dyn ClusterView,
+        id: &str,
+        now: Now,
+    ) -> Option<Result<(u32, String), String>> {
         let (app, demands) = (view.app(id)?, self.apps.get(id)?);
         let (policy, present) = (policy_of(app)?, app.definition.instances);
         let Some((oldest, newest)) = demands.front().zip(demands.back()) else {
@@ -183,7 +193,7 @@ impl Autoscaler {
         match policy.limit(newest.instances) == present {
             true if is_up => return stays(", but it has its maximum"),
             true => return stays(""),
-            false if view.is_deployed(id) => return stays(", but a deployment goes on"),
+            false if view.has_deployment(id) => return stays(", but a deployment goes on"),
             false => {}
         }
         let cooldown = if is_up {
@@ -226,7 +236,7 @@ impl Autoscaler {
 impl Operations {
     /// Explains the number of instances of an app with autoscaling: the present, and then the last steps.
     #[must_use]
-    pub fn autoscaling_notes(&self, view: &View, id: &str, now: Now) -> Vec<String> {
+    pub fn autoscaling_notes(&self, view: &dyn ClusterView, id: &str, now: Now) -> Vec<String> {
         let Some(((app, policy), step)) = view
             .app(id)
             .and_then(|app| Some((app, policy_of(app)?)))
@@ -244,63 +254,57 @@ impl Operations {
     }
 }
 
-impl View {
-    /// What the load between two samples asks for, and whether all of it is known.
-    fn demand_of(
-        &self,
-        app: &AppSpec,
-        policy: AutoscalePolicy,
-        samples: (&LoadSample, &LoadSample),
-        since: Mono,
-        now: Mono,
-    ) -> (Recommendation, bool) {
-        let ((before, after), present) = (samples, u64::from(app.definition.instances));
-        let millis = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX).max(1);
-        // `total` is in thousandths of the target's unit.
-        let needed = |total: u64, target: u64| match total.div_ceil(target.max(1)) {
-            more if more > present && total * 100 <= target * present * (100 + TOLERANCE_PERCENT) => present,
-            needed => needed,
-        };
-        let shown = |thousandths: u64| Scalar::from_milli(i64::try_from(thousandths).unwrap_or(i64::MAX));
-        let (mut instances, mut load, mut is_complete) = (0, Vec::new(), true);
-        if let Some(target) = policy.milli_cpus.map(u64::from) {
-            // Programs use much more while they start.
-            let ready = self.statuses(app.id()).filter(|status| status.is_ready);
-            let used = ready.map(|status| status.instance).map(|one| {
-                after.cpu_micros.get(&one.task_id)?.checked_sub(*before.cpu_micros.get(&one.task_id)?)
-            });
-            let used: Vec<Option<u64>> = used.collect();
-            let total = used.iter().flatten().sum::<u64>() / millis;
-            is_complete &= !used.is_empty() && !used.contains(&None);
-            instances = needed(total, target);
-            load.push(format!(
-                "its instances use {} CPUs, and each should use {}",
-                shown(total),
-                shown(target)
-            ));
-        }
-        if let Some(target) = policy.requests.map(u64::from) {
-            let count = |counts: &BTreeMap<String, u64>| counts.get(app.id()).copied().unwrap_or(0);
-            let answered = after
-                .requests
-                .iter()
-                .map(|(node, counts)| count(counts).checked_sub(count(before.requests.get(node)?)));
-            let answered: Vec<Option<u64>> = answered.collect();
-            let total = answered.iter().flatten().sum::<u64>() * 1_000_000 / millis;
-            is_complete &= !after.lacks_requests && !answered.contains(&None);
-            instances = instances.max(needed(total, target * 1_000));
-            load.push(format!(
-                "it gets {} requests per second, and each instance should get {target}",
-                shown(total / 100 * 100)
-            ));
-        }
-        (
-            Recommendation {
-                since,
-                instances: u32::try_from(instances).unwrap_or(u32::MAX),
-                load: load.join("; "),
-            },
-            is_complete,
-        )
+/// What the load between two samples asks for, and whether all of it is known.
+fn recommend(
+    view: &dyn AppsView,
+    app: &AppSpec,
+    policy: AutoscalePolicy,
+    samples: (&LoadSample, &LoadSample),
+    since: Mono,
+    now: Mono,
+) -> (Recommendation, bool) {
+    let ((before, after), present) = (samples, u64::from(app.definition.instances));
+    let millis = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX).max(1);
+    // `total` is in thousandths of the target's unit.
+    let needed = |total: u64, target: u64| match total.div_ceil(target.max(1)) {
+        more if more > present && total * 100 <= target * present * (100 + TOLERANCE_PERCENT) => present,
+        needed => needed,
+    };
+    let shown = |thousandths: u64| Scalar::from_milli(i64::try_from(thousandths).unwrap_or(i64::MAX));
+    let (mut instances, mut load, mut is_complete) = (0, Vec::new(), true);
+    if let Some(target) = policy.milli_cpus.map(u64::from) {
+        // Programs use much more while they start.
+        let ready = view.statuses(app.id()).filter(|status| status.is_ready);
+        let used = ready.map(|status| status.instance).map(|one| {
+            after.cpu_micros.get(&one.task_id)?.checked_sub(*before.cpu_micros.get(&one.task_id)?)
+        });
+        let used: Vec<Option<u64>> = used.collect();
+        let total = used.iter().flatten().sum::<u64>() / millis;
+        is_complete &= !used.is_empty() && !used.contains(&None);
+        instances = needed(total, target);
+        load.push(format!("its instances use {} CPUs, and each should use {}", shown(total), shown(target)));
     }
+    if let Some(target) = policy.requests.map(u64::from) {
+        let count = |counts: &BTreeMap<String, u64>| counts.get(app.id()).copied().unwrap_or(0);
+        let answered = after
+            .requests
+            .iter()
+            .map(|(node, counts)| count(counts).checked_sub(count(before.requests.get(node)?)));
+        let answered: Vec<Option<u64>> = answered.collect();
+        let total = answered.iter().flatten().sum::<u64>() * 1_000_000 / millis;
+        is_complete &= !after.lacks_requests && !answered.contains(&None);
+        instances = instances.max(needed(total, target * 1_000));
+        load.push(format!(
+            "it gets {} requests per second, and each instance should get {target}",
+            shown(total / 100 * 100)
+        ));
+    }
+    (
+        Recommendation {
+            since,
+            instances: u32::try_from(instances).unwrap_or(u32::MAX),
+            load: load.join("; "),
+        },
+        is_complete,
+    )
 }

@@ -8,79 +8,77 @@ use mesita_api::cluster_backups::{ClusterBackup, ClusterSchedule};
 use mesita_api::transfers::BackupStore;
 use mesita_base::time::Timestamp;
 
+use super::backups::all_backups;
 use super::records::RecordsDraft;
-use crate::View;
+use super::schedules::all_schedules;
+use crate::ClusterView;
 
 /// A bucket gets a new state after so long, even if no volume has a new backup.
 const MAX_STATE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
-impl View {
-    /// The buckets of the declared schedules. The first schedule of each says how many states stay.
-    pub(super) fn cluster_schedules(&self, now: Timestamp) -> Vec<ClusterSchedule> {
-        let (mut all, mut newest) = (Vec::<ClusterSchedule>::new(), None);
-        for (_, _, schedule) in self.schedules() {
-            let store = &schedule.schedule.store;
-            let (Some(declared), BackupStore::S3(bucket)) = (&schedule.declared, store.clone()) else {
-                continue;
-            };
-            if declared.policy.cluster == Some(false) || all.iter().any(|one| one.last.store().is_same(store))
-            {
-                continue;
-            }
-            let last = match self.records().cluster_backups.iter().find(|one| one.store().is_same(store)) {
-                Some(last) => ClusterBackup { bucket, ..last.clone() },
-                None => ClusterBackup {
-                    bucket,
-                    time: None,
-                    backups: BTreeSet::new(),
-                    files: BTreeMap::new(),
-                    failure: None,
-                },
-            };
-            let newest_backups = newest.get_or_insert_with(|| self.newest_in_buckets()).clone();
-            // A clock that was set back must not end the schedule.
-            let is_old =
-                last.time.is_none_or(|time| now.since(time.0).max(time.0.since(now)) >= MAX_STATE_AGE);
-            let key_time = self.state().secrets().get(RECIPIENTS_SECRET).map_or(0, |key| key.changed_ns);
-            let has_old_key = last.time.is_some_and(|time| (time.0.nanos()..now.nanos()).contains(&key_time));
-            all.push(ClusterSchedule {
-                is_due: !declared.is_blocked && (is_old || has_old_key || last.backups != newest_backups),
-                keep: schedule.retention(),
-                time_zone: schedule.schedule.time_zone.clone(),
-                last,
-                newest_backups,
-            });
-        }
-        all
-    }
-
-    /// For each volume and bucket, the number of the last backup.
-    fn newest_in_buckets(&self) -> BTreeSet<u64> {
-        let mut newest = BTreeMap::new();
-        for backup in self.backups().into_iter().filter(|backup| !backup.is_of_old_copy) {
-            let BackupStore::S3(bucket) = &backup.file.store else { continue };
-            newest.extend(
-                backup.volumes.iter().map(|name| ((name, &bucket.endpoint, &bucket.bucket), backup.number)),
-            );
-        }
-        newest.into_values().collect()
-    }
-
-    /// Records an attempt, and forgets the buckets that no schedule names any more. Their objects stay.
-    pub(super) fn update_cluster_backups(
-        &self,
-        new: Option<&ClusterBackup>,
-        now: Timestamp,
-    ) -> Option<RecordsDraft> {
-        let (recorded, schedules) = (&self.records().cluster_backups, self.cluster_schedules(now));
-        let record_of = |wanted: &ClusterSchedule| {
-            new.into_iter().chain(recorded).find(|one| one.store().is_same(&wanted.last.store()))
+/// The buckets of the declared schedules. The first schedule of each says how many states stay.
+pub(super) fn cluster_schedules(view: &dyn ClusterView, now: Timestamp) -> Vec<ClusterSchedule> {
+    let (mut all, mut newest) = (Vec::<ClusterSchedule>::new(), None);
+    for (_, _, schedule) in all_schedules(view) {
+        let store = &schedule.schedule.store;
+        let (Some(declared), BackupStore::S3(bucket)) = (&schedule.declared, store.clone()) else {
+            continue;
         };
-        let kept: Vec<&ClusterBackup> = schedules.iter().filter_map(record_of).collect();
-        kept.iter().copied().ne(recorded).then(|| {
-            let mut draft = RecordsDraft::new(self.state());
-            draft.put_cluster_backups(&kept);
-            draft
-        })
+        if declared.policy.cluster == Some(false) || all.iter().any(|one| one.last.store().is_same(store)) {
+            continue;
+        }
+        let last = match view.records().cluster_backups.iter().find(|one| one.store().is_same(store)) {
+            Some(last) => ClusterBackup { bucket, ..last.clone() },
+            None => ClusterBackup {
+                bucket,
+                time: None,
+                backups: BTreeSet::new(),
+                files: BTreeMap::new(),
+                failure: None,
+            },
+        };
+        let newest_backups = newest.get_or_insert_with(|| newest_in_buckets(view)).clone();
+        // A clock that was set back must not end the schedule.
+        let is_old = last.time.is_none_or(|time| now.since(time.0).max(time.0.since(now)) >= MAX_STATE_AGE);
+        let key_time = view.state().secrets().get(RECIPIENTS_SECRET).map_or(0, |key| key.changed_ns);
+        let has_old_key = last.time.is_some_and(|time| (time.0.nanos()..now.nanos()).contains(&key_time));
+        all.push(ClusterSchedule {
+            is_due: !declared.is_blocked && (is_old || has_old_key || last.backups != newest_backups),
+            keep: schedule.retention(),
+            time_zone: schedule.schedule.time_zone.clone(),
+            last,
+            newest_backups,
+        });
     }
+    all
+}
+
+/// For each volume and bucket, the number of the last backup.
+fn newest_in_buckets(view: &dyn ClusterView) -> BTreeSet<u64> {
+    let mut newest = BTreeMap::new();
+    for backup in all_backups(view).into_iter().filter(|backup| !backup.is_of_old_copy) {
+        let BackupStore::S3(bucket) = &backup.file.store else { continue };
+        newest.extend(
+            backup.volumes.iter().map(|name| ((name, &bucket.endpoint, &bucket.bucket), backup.number)),
+        );
+    }
+    newest.into_values().collect()
+}
+
+/// Records an attempt, and forgets the buckets that no schedule names any more. Their objects stay.
+pub(super) fn update_cluster_backups(
+    view: &dyn ClusterView,
+    new: Option<&ClusterBackup>,
+    now: Timestamp,
+) -> Option<RecordsDraft> {
+    let (recorded, schedules) = (&view.records().cluster_backups, cluster_schedules(view, now));
+    let record_of = |wanted: &ClusterSchedule| {
+        new.into_iter().chain(recorded).find(|one| one.store().is_same(&wanted.last.store()))
+    };
+    let kept: Vec<&ClusterBackup> = schedules.iter().filter_map(record_of).collect();
+    kept.iter().copied().ne(recorded).then(|| {
+        let mut draft = RecordsDraft::new(view.state());
+        draft.put_cluster_backups(&kept);
+        draft
+    })
 }

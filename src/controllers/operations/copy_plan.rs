@@ -5,162 +5,164 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, Volume};
 use mesita_base::time::Timestamp;
 
-use super::copies::{exists, is_same_place};
-use super::transfer_plan::refused;
-use super::volume_groups::VolumeGroup;
-use crate::View;
+use super::contention::{check_idle, replaceable_group};
+use super::copies::{current_copy, exists, is_same_place, location_of, old_copies, responsible_machine};
+use super::holds::reservation_of;
+use super::transfer_plan::{new_replacement, new_transfer, refused, replacement_target, snapshot_waits};
+use super::volume_groups::{VolumeGroup, narrow_group};
+use crate::{ClusterView, VolumesView};
 
-impl View {
-    /// Finds a copy by its id, or by its node if that has only one. `has_current` lets the current one count, too.
-    fn copy_named(&self, volume: &str, typed: &str, has_current: bool) -> Result<KnownCopy, MarathonError> {
-        let current = self.current_copy(volume).filter(exists);
-        let is_named = |copy: &KnownCopy| {
-            let Machine { agent_id, host, name } = &copy.machine;
-            copy.id() == Some(typed) || name.eq_ignore_ascii_case(typed) || agent_id == typed || host == typed
+/// Finds a copy by its id, or by its node if that has only one. `has_current` lets the current one count, too.
+fn copy_named(
+    view: &dyn ClusterView,
+    volume: &str,
+    typed: &str,
+    has_current: bool,
+) -> Result<KnownCopy, MarathonError> {
+    let current = current_copy(view, volume).filter(exists);
+    let is_named = |copy: &KnownCopy| {
+        let Machine { agent_id, host, name } = &copy.machine;
+        copy.id() == Some(typed) || name.eq_ignore_ascii_case(typed) || agent_id == typed || host == typed
+    };
+    let all = current.clone().filter(|_| has_current).into_iter().chain(old_copies(view, volume));
+    let mut found: Vec<KnownCopy> = all.filter(is_named).collect();
+    match found.len() {
+        1 => Ok(found.remove(0)),
+        0 if current.is_some_and(|current| current.id() == Some(typed)) => {
+            refused(format!("{typed} is the current copy of {volume}; name the volume without a copy"))
+        }
+        0 => Err(MarathonError::NotFound(format!(
+            "the cluster knows no old copy of {volume} on {typed}, or with that id; `mesita volume copies {volume}` lists them"
+        ))),
+        _ => {
+            let all: Vec<String> = found.iter().map(ToString::to_string).collect();
+            refused(format!("{volume} has several copies there; name the id of one: {}", all.join(" or ")))
+        }
+    }
+}
+
+/// The volume of a transfer whose source is a copy, and the machine of that copy.
+fn with_source(view: &dyn ClusterView, volume: Volume, copy: &KnownCopy) -> (Volume, Machine) {
+    let role = location_of(view, &volume.name)
+        .map_or_else(|| view.records().volume(&volume.name).role, |home| home.role);
+    let machine = responsible_machine(view, &copy.machine, role.as_ref());
+    (Volume { role, source: copy.stamp.clone(), is_old_copy: true, ..volume }, machine)
+}
+
+/// Checks that the machine of a copy can work on it.
+fn check_readable(view: &dyn ClusterView, volume: &Volume, machine: &Machine) -> Result<(), MarathonError> {
+    let (name, node) = (&volume.name, &machine.name);
+    if !view.has_copy_records() {
+        let problem = "not every master can work with old copies yet; upgrade all masters first";
+        return Err(MarathonError::NotImplemented(problem.to_owned()));
+    }
+    if !view.is_reachable(&machine.agent_id) {
+        return refused(format!("that copy of {name} is on {node}, which is down; start it"));
+    }
+    // The survey may set the copy aside, and only a stamp leads to it then.
+    let is_recorded = view
+        .records()
+        .copies(name)
+        .iter()
+        .any(|copy| is_same_place(&copy.machine, machine, volume.role.as_ref()));
+    if volume.source.is_none() && is_recorded {
+        return Err(MarathonError::Exists(format!(
+            "{node} has not reported its copy of {name} yet; try again, or upgrade it if it has an earlier version"
+        )));
+    }
+    Ok(())
+}
+
+/// A group with only an old copy, for its backup.
+pub(super) fn old_copy_group(
+    view: &dyn ClusterView,
+    name: &str,
+    typed: &str,
+) -> Result<VolumeGroup, MarathonError> {
+    check_idle(view, name)?;
+    let copy = copy_named(view, name, typed, false)?;
+    let (volume, machine) = with_source(view, volume_named(name), &copy);
+    check_readable(view, &volume, &machine)?;
+    Ok(VolumeGroup { volumes: vec![volume], services: Vec::new(), machine: Some(machine) })
+}
+
+pub(super) fn plan_removal(
+    view: &dyn ClusterView,
+    name: &str,
+    typed: &str,
+    now: Timestamp,
+) -> Result<Transfer, MarathonError> {
+    check_idle(view, name)?;
+    let copy = copy_named(view, name, typed, false)?;
+    let (volume, machine) = with_source(view, volume_named(name), &copy);
+    let group = VolumeGroup { volumes: vec![volume], ..VolumeGroup::default() };
+    let mut transfer = new_transfer(view, Purpose::RemoveCopy, group, machine.clone(), machine, now);
+    if view.nodes().has_left(&transfer.to) {
+        transfer
+            .warnings
+            .push(format!("{} has left the cluster, so its disk keeps the files", transfer.to.name));
+    }
+    if copy.state.is_undecided() {
+        transfer.warnings.push(format!("{copy} may have writes that no other copy has"));
+    }
+    Ok(Transfer { phase: Phase::Finishing, ..transfer })
+}
+
+/// Plans the choice of a copy. That of the current one only ends the wait for a decision, and is done at once.
+pub(super) fn plan_choice(
+    view: &dyn VolumesView,
+    name: &str,
+    typed: &str,
+    only: bool,
+    now: Timestamp,
+) -> Result<Transfer, MarathonError> {
+    let chosen = copy_named(view, name, typed, true)?;
+    let alone = VolumeGroup { volumes: vec![volume_named(name)], ..VolumeGroup::default() };
+    let mut group = match replaceable_group(view, name) {
+        // The volume was given up, and no service has it.
+        Err(MarathonError::NotFound(_)) => check_idle(view, name).map(|()| alone)?,
+        found => found?,
+    };
+    let (first, machine) = with_source(view, group.volumes[0].clone(), &chosen);
+    if chosen.state == CopyState::Current {
+        let group = narrow_group(view, group, |volume| !only || volume.name == name);
+        let warnings = snapshot_waits(view, &group);
+        let transfer = new_transfer(view, Purpose::UseCopy, group, machine.clone(), machine, now);
+        return Ok(Transfer { phase: Phase::Done, ended: Some(transfer.started), warnings, ..transfer });
+    }
+    check_readable(view, &first, &machine)?;
+    if first.role.is_some() && reservation_of(view, name).is_none() {
+        return refused(format!(
+            "no app has {name} any more; make a backup with `--copy {typed}`, and restore that"
+        ));
+    }
+    if chosen.state == CopyState::Moved && chosen.is_set_aside {
+        return refused(format!("{name} has moved back to {}, so that copy is being removed", machine.name));
+    }
+    group.volumes[0] = first;
+    for volume in group.volumes.iter_mut().skip(1).filter(|_| !only) {
+        if let Some(partner) = partner_of(view, &chosen, volume) {
+            *volume = with_source(view, volume.clone(), &partner).0;
+        }
+    }
+    let group = narrow_group(view, group, |volume| volume.is_old_copy);
+    let to = replacement_target(view, &group, Some(&machine.agent_id))?;
+    Ok(new_replacement(view, Purpose::UseCopy, group, to, now))
+}
+
+/// The copy of another volume that was made or replaced together with the chosen one.
+fn partner_of(view: &dyn ClusterView, chosen: &KnownCopy, volume: &Volume) -> Option<KnownCopy> {
+    let mut copies =
+        current_copy(view, &volume.name).into_iter().filter(exists).chain(old_copies(view, &volume.name));
+    copies.find(|copy| {
+        let is_of_same_time = match (copy.replaced_in, chosen.replaced_in) {
+            (Some(own), Some(other)) => own == other,
+            _ => copy.id() == chosen.id() || copy.state == chosen.state && copy.state.is_current(),
         };
-        let all = current.clone().filter(|_| has_current).into_iter().chain(self.old_copies(volume));
-        let mut found: Vec<KnownCopy> = all.filter(is_named).collect();
-        match found.len() {
-            1 => Ok(found.remove(0)),
-            0 if current.is_some_and(|current| current.id() == Some(typed)) => {
-                refused(format!("{typed} is the current copy of {volume}; name the volume without a copy"))
-            }
-            0 => Err(MarathonError::NotFound(format!(
-                "the cluster knows no old copy of {volume} on {typed}, or with that id; `mesita volume copies {volume}` lists them"
-            ))),
-            _ => {
-                let all: Vec<String> = found.iter().map(ToString::to_string).collect();
-                refused(format!(
-                    "{volume} has several copies there; name the id of one: {}",
-                    all.join(" or ")
-                ))
-            }
-        }
-    }
-
-    /// The volume of a transfer whose source is a copy, and the machine of that copy.
-    fn with_source(&self, volume: Volume, copy: &KnownCopy) -> (Volume, Machine) {
-        let role = self
-            .home(&volume.name)
-            .map_or_else(|| self.records().volume(&volume.name).role, |home| home.role);
-        let machine = self.keeper(&copy.machine, role.as_ref());
-        (Volume { role, source: copy.stamp.clone(), is_old_copy: true, ..volume }, machine)
-    }
-
-    /// Checks that the machine of a copy can work on it.
-    fn check_readable(&self, volume: &Volume, machine: &Machine) -> Result<(), MarathonError> {
-        let (name, node) = (&volume.name, &machine.name);
-        if !self.has_copy_records() {
-            let problem = "not every master can work with old copies yet; upgrade all masters first";
-            return Err(MarathonError::NotImplemented(problem.to_owned()));
-        }
-        if !self.is_reachable(&machine.agent_id) {
-            return refused(format!("that copy of {name} is on {node}, which is down; start it"));
-        }
-        // The survey may set the copy aside, and only a stamp leads to it then.
-        let is_recorded = self
-            .records()
-            .copies(name)
-            .iter()
-            .any(|copy| is_same_place(&copy.machine, machine, volume.role.as_ref()));
-        if volume.source.is_none() && is_recorded {
-            return Err(MarathonError::Exists(format!(
-                "{node} has not reported its copy of {name} yet; try again, or upgrade it if it has an earlier version"
-            )));
-        }
-        Ok(())
-    }
-
-    /// A group with only an old copy, for its backup.
-    pub(super) fn old_copy_group(&self, name: &str, typed: &str) -> Result<VolumeGroup, MarathonError> {
-        self.check_free(name)?;
-        let copy = self.copy_named(name, typed, false)?;
-        let (volume, machine) = self.with_source(volume_named(name), &copy);
-        self.check_readable(&volume, &machine)?;
-        Ok(VolumeGroup { volumes: vec![volume], services: Vec::new(), machine: Some(machine) })
-    }
-
-    pub(super) fn plan_removal(
-        &self,
-        name: &str,
-        typed: &str,
-        now: Timestamp,
-    ) -> Result<Transfer, MarathonError> {
-        self.check_free(name)?;
-        let copy = self.copy_named(name, typed, false)?;
-        let (volume, machine) = self.with_source(volume_named(name), &copy);
-        let group = VolumeGroup { volumes: vec![volume], ..VolumeGroup::default() };
-        let mut transfer = self.new_transfer(Purpose::RemoveCopy, group, machine.clone(), machine, now);
-        if self.nodes().has_left(&transfer.to) {
-            transfer
-                .warnings
-                .push(format!("{} has left the cluster, so its disk keeps the files", transfer.to.name));
-        }
-        if copy.state.is_undecided() {
-            transfer.warnings.push(format!("{copy} may have writes that no other copy has"));
-        }
-        Ok(Transfer { phase: Phase::Finishing, ..transfer })
-    }
-
-    /// Plans the choice of a copy. That of the current one only ends the wait for a decision, and is done at once.
-    pub(super) fn plan_choice(
-        &self,
-        name: &str,
-        typed: &str,
-        only: bool,
-        now: Timestamp,
-    ) -> Result<Transfer, MarathonError> {
-        let chosen = self.copy_named(name, typed, true)?;
-        let alone = VolumeGroup { volumes: vec![volume_named(name)], ..VolumeGroup::default() };
-        let mut group = match self.replaceable_group(name) {
-            // The volume was given up, and no service has it.
-            Err(MarathonError::NotFound(_)) => self.check_free(name).map(|()| alone)?,
-            found => found?,
-        };
-        let (first, machine) = self.with_source(group.volumes[0].clone(), &chosen);
-        if chosen.state == CopyState::Current {
-            let group = self.narrowed(group, |volume| !only || volume.name == name);
-            let warnings = self.snapshot_waits(&group);
-            let transfer = self.new_transfer(Purpose::UseCopy, group, machine.clone(), machine, now);
-            return Ok(Transfer { phase: Phase::Done, ended: Some(transfer.started), warnings, ..transfer });
-        }
-        self.check_readable(&first, &machine)?;
-        if first.role.is_some() && self.reservation_of(name).is_none() {
-            return refused(format!(
-                "no app has {name} any more; make a backup with `--copy {typed}`, and restore that"
-            ));
-        }
-        if chosen.state == CopyState::Moved && chosen.is_set_aside {
-            return refused(format!(
-                "{name} has moved back to {}, so that copy is being removed",
-                machine.name
-            ));
-        }
-        group.volumes[0] = first;
-        for volume in group.volumes.iter_mut().skip(1).filter(|_| !only) {
-            if let Some(partner) = self.partner_of(&chosen, volume) {
-                *volume = self.with_source(volume.clone(), &partner).0;
-            }
-        }
-        let group = self.narrowed(group, |volume| volume.is_old_copy);
-        let to = self.replacement_target(&group, Some(&machine.agent_id))?;
-        Ok(self.new_replacement(Purpose::UseCopy, group, to, now))
-    }
-
-    /// The copy of another volume that was made or replaced together with the chosen one.
-    fn partner_of(&self, chosen: &KnownCopy, volume: &Volume) -> Option<KnownCopy> {
-        let mut copies =
-            self.current_copy(&volume.name).into_iter().filter(exists).chain(self.old_copies(&volume.name));
-        copies.find(|copy| {
-            let is_of_same_time = match (copy.replaced_in, chosen.replaced_in) {
-                (Some(own), Some(other)) => own == other,
-                _ => copy.id() == chosen.id() || copy.state == chosen.state && copy.state.is_current(),
-            };
-            is_of_same_time
-                && copy.state != CopyState::Current
-                && is_same_place(&copy.machine, &chosen.machine, volume.role.as_ref())
-        })
-    }
+        is_of_same_time
+            && copy.state != CopyState::Current
+            && is_same_place(&copy.machine, &chosen.machine, volume.role.as_ref())
+    })
 }
 
 fn volume_named(name: &str) -> Volume {

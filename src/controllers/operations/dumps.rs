@@ -10,12 +10,14 @@ use mesita_api::transfers::{DumpCommands, Phase, Purpose, Transfer};
 use mesita_api::volume_orders::{Step, VolumeOrder};
 use mesita_definitions::AppSpec;
 
-use super::transfer_plan::refused;
-use crate::View;
+use super::contention::transfer_of;
+use super::transfer_plan::{known_backup, refused};
+use crate::ClusterView;
+use crate::replicas::has_outdated_task;
 
 /// Those of some apps in which the dump of a volume may run. A node prefers a container that writes to the volume, and then one
 /// with a health check.
-pub(super) fn dump_services<'a>(apps: impl Iterator<Item = &'a AppSpec>, volume: &str) -> Vec<&'a AppSpec> {
+pub(super) fn dump_candidates<'a>(apps: impl Iterator<Item = &'a AppSpec>, volume: &str) -> Vec<&'a AppSpec> {
     let is_service = |app: &&AppSpec| {
         app.pod.is_none()
             && app.named_volumes().any(|name| name == volume)
@@ -55,86 +57,88 @@ pub(super) fn is_dumping(transfer: &Transfer) -> bool {
     matches!(transfer.purpose, Purpose::Backup { dump: Some(_), .. }) && transfer.phase == Phase::Finishing
 }
 
-impl View {
-    /// The services in which the dump of a volume may run.
-    pub fn dump_services(&self, volume: &str) -> Vec<&AppSpec> {
-        dump_services(self.apps_with_volume(volume).filter_map(|id| self.app(id)), volume)
-    }
+/// The services in which the dump of a volume may run.
+pub fn dump_services<'a>(view: &'a dyn ClusterView, volume: &str) -> Vec<&'a AppSpec> {
+    dump_candidates(view.apps_with_volume(volume).filter_map(|id| view.app(id)), volume)
+}
 
-    /// The commands of the dumps that a volume declares, each once.
-    pub(super) fn declared_dumps(&self, volume: &str) -> Vec<DumpCommands> {
-        let schedules = self.records().volumes.get(volume).into_iter().flat_map(|record| &record.schedules);
-        let mut all = Vec::new();
-        for commands in schedules.filter_map(|schedule| schedule.policy()?.dump_commands()) {
-            if !all.contains(&commands) {
-                all.push(commands);
-            }
-        }
-        all
-    }
-
-    /// The settings for an order that reads an archive, still without their tasks.
-    pub fn load_commands(&self, order: &VolumeOrder) -> Option<LoadSettings> {
-        let ([volume], Step::Fetch { .. } | Step::Verify { .. }) = (&order.volumes[..], &order.step) else {
-            return None;
-        };
-        let mut settings = LoadSettings::default();
-        settings.declared = self.declared_dumps(&volume.name);
-        settings.given_load = self.records().loads.get(&self.transfer_of(&volume.name)?.number).cloned();
-        Some(settings)
-    }
-
-    /// The command for a node of 0.2.0, which gets no [`LoadSettings`].
-    pub(super) fn single_load_command(&self, transfer: &Transfer) -> Option<String> {
-        if let Some(given) = self.records().loads.get(&transfer.number) {
-            return Some(given.clone());
-        }
-        match &self.declared_dumps(&transfer.volumes.first()?.name)[..] {
-            [only] => Some(only.load.clone()),
-            _ => None,
+/// The commands of the dumps that a volume declares, each once.
+pub(super) fn declared_dumps(view: &dyn ClusterView, volume: &str) -> Vec<DumpCommands> {
+    let schedules = view.records().volumes.get(volume).into_iter().flat_map(|record| &record.schedules);
+    let mut all = Vec::new();
+    for commands in schedules.filter_map(|schedule| schedule.policy()?.dump_commands()) {
+        if !all.contains(&commands) {
+            all.push(commands);
         }
     }
+    all
+}
 
-    /// Refuses a command for the load that a transfer would ignore.
-    pub(super) fn check_given_load(&self, transfer: &Transfer, load: &str) -> Result<(), MarathonError> {
-        let (Purpose::Restore { file, .. } | Purpose::Verify { file, .. }) = &transfer.purpose else {
-            return refused("only a restore or a verification takes `load`".to_owned());
-        };
-        if load.trim().is_empty() {
-            return refused("--load needs a shell command that reads the dump".to_owned());
-        }
-        if !file.is_dump() && self.known_backup(file).is_some() {
-            return refused(format!("{file} is a copy of files, and no dump; leave out --load"));
-        }
-        Ok(())
+/// The settings for an order that reads an archive, still without their tasks.
+pub fn load_commands(view: &dyn ClusterView, order: &VolumeOrder) -> Option<LoadSettings> {
+    let ([volume], Step::Fetch { .. } | Step::Verify { .. }) = (&order.volumes[..], &order.step) else {
+        return None;
+    };
+    let mut settings = LoadSettings::default();
+    settings.declared = declared_dumps(view, &volume.name);
+    settings.given_load = view.records().loads.get(&transfer_of(view, &volume.name)?.number).cloned();
+    Some(settings)
+}
+
+/// The command for a node of 0.2.0, which gets no [`LoadSettings`].
+pub(super) fn single_load_command(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> {
+    if let Some(given) = view.records().loads.get(&transfer.number) {
+        return Some(given.clone());
     }
-
-    /// The service for which a dump waits, because none that could run it is healthy in its present version.
-    pub(super) fn awaited_by_dump(&self, transfer: &Transfer) -> Option<&str> {
-        let services = self.services_of_running_dump(transfer);
-        let is_ready = |app: &&AppSpec| {
-            !self.has_outdated_task(app.id()) && self.statuses(app.id()).any(|status| status.is_ready)
-        };
-        if services.iter().any(is_ready) { None } else { Some(services.first()?.id()) }
+    match &declared_dumps(view, &transfer.volumes.first()?.name)[..] {
+        [only] => Some(only.load.clone()),
+        _ => None,
     }
+}
 
-    /// The ids of the tasks in which a dump may run now.
-    pub(super) fn dump_tasks(&self, transfer: &Transfer) -> Vec<String> {
-        let services = self.services_of_running_dump(transfer);
-        let instances = services.iter().flat_map(|app| self.live_instances(app.id()));
-        instances.map(|instance| instance.task_id.clone()).collect()
+/// Refuses a command for the load that a transfer would ignore.
+pub(super) fn check_given_load(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    load: &str,
+) -> Result<(), MarathonError> {
+    let (Purpose::Restore { file, .. } | Purpose::Verify { file, .. }) = &transfer.purpose else {
+        return refused("only a restore or a verification takes `load`".to_owned());
+    };
+    if load.trim().is_empty() {
+        return refused("--load needs a shell command that reads the dump".to_owned());
     }
-
-    /// The service of a dump, if a user has stopped it.
-    pub(super) fn stopped_dump_service(&self, transfer: &Transfer) -> Option<&str> {
-        let services = self.services_of_running_dump(transfer);
-        if services.iter().any(|app| app.instances() > 0) { None } else { Some(services.first()?.id()) }
+    if !file.is_dump() && known_backup(view, file).is_some() {
+        return refused(format!("{file} is a copy of files, and no dump; leave out --load"));
     }
+    Ok(())
+}
 
-    fn services_of_running_dump(&self, transfer: &Transfer) -> Vec<&AppSpec> {
-        match transfer.volumes.first() {
-            Some(volume) if is_dumping(transfer) => self.dump_services(&volume.name),
-            _ => Vec::new(),
-        }
+/// The service for which a dump waits, because none that could run it is healthy in its present version.
+pub(super) fn awaited_by_dump<'a>(view: &'a dyn ClusterView, transfer: &Transfer) -> Option<&'a str> {
+    let services = services_of_running_dump(view, transfer);
+    let is_ready = |app: &&AppSpec| {
+        !has_outdated_task(view, app.id()) && view.statuses(app.id()).any(|status| status.is_ready)
+    };
+    if services.iter().any(is_ready) { None } else { Some(services.first()?.id()) }
+}
+
+/// The ids of the tasks in which a dump may run now.
+pub(super) fn dump_tasks(view: &dyn ClusterView, transfer: &Transfer) -> Vec<String> {
+    let services = services_of_running_dump(view, transfer);
+    let instances = services.iter().flat_map(|app| view.live_instances(app.id()));
+    instances.map(|instance| instance.task_id.clone()).collect()
+}
+
+/// The service of a dump, if a user has stopped it.
+pub(super) fn stopped_dump_service<'a>(view: &'a dyn ClusterView, transfer: &Transfer) -> Option<&'a str> {
+    let services = services_of_running_dump(view, transfer);
+    if services.iter().any(|app| app.instances() > 0) { None } else { Some(services.first()?.id()) }
+}
+
+fn services_of_running_dump<'a>(view: &'a dyn ClusterView, transfer: &Transfer) -> Vec<&'a AppSpec> {
+    match transfer.volumes.first() {
+        Some(volume) if is_dumping(transfer) => dump_services(view, &volume.name),
+        _ => Vec::new(),
     }
 }

@@ -11,9 +11,12 @@ use mesita_api::migration::{
 use mesita_api::transfers::{Phase, TransferRequest};
 use mesita_base::time::{Mono, Now};
 
+use super::migration_plan::{agents_of_route, checked_route, migration_steps, migration_warnings};
 use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
-use crate::{AgentAvailability, Command, Eviction, Turn, View};
+use super::transfer_plan::{begin_transfer, plan_transfer};
+use super::transfer_updates::cancel_transfer;
+use crate::{AgentAvailability, AppsView, ClusterView, Command, Context, Eviction, OperationsView};
 
 /// Interval between looks at a migration. Each goes through all apps.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,8 +37,13 @@ impl MigrationProgress {
         Self { has_handed_over: true, ..Self::default() }
     }
 
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
+    pub(super) fn advance(
+        &mut self,
+        view: &dyn OperationsView,
+        context: &mut Context,
+        agenda: &mut Agenda,
+    ) -> Option<RecordsDraft> {
+        let now = context.now;
         let migration = view.records().open_migration().cloned();
         let is_over = |eviction: &Eviction| {
             let is_wanted = migration.as_ref().is_some_and(|migration| !migration.reactivates);
@@ -43,9 +51,9 @@ impl MigrationProgress {
                 && (!is_wanted || eviction.task_ids.iter().all(|task| view.status_of_task(task).is_none()))
         };
         if view.eviction().is_some_and(is_over) {
-            turn.commands.push(Command::Evict(None));
+            context.commands.push(Command::Evict(None));
         }
-        let Some(migration) = migration else { return view.forget_standby() };
+        let Some(migration) = migration else { return forget_standby(view) };
         if let Some(at) = self.next_look.filter(|at| *at > now.mono) {
             agenda.wake_at(at);
             return None;
@@ -54,62 +62,64 @@ impl MigrationProgress {
         agenda.wake_at(now.mono.after(STEP_INTERVAL));
         if view.is_any_missing() {
             // The refusals of the new machines may have opened the old ones.
-            turn.commands.push(Command::ReviveOffers);
+            context.commands.push(Command::ReviveOffers);
         }
         if let Some(number) = migration.transfer {
-            return view.follow_transfer(migration, number);
+            return follow_transfer(view, migration, number);
         }
-        if migration.state == MigrationState::Paused || !view.is_confirmed() {
+        if migration.state == MigrationState::Paused || !view.are_tasks_reconciled() {
             return None;
         }
         if migration.reactivates {
-            let (_, to) = view.agents_of_route(&migration.route);
+            let (_, to) = agents_of_route(view, &migration.route);
             let drained: Vec<String> = to
                 .iter()
                 .filter(|agent| agent.availability != AgentAvailability::Active)
                 .map(|agent| agent.id().to_owned())
                 .collect();
             let is_done = drained.iter().all(|id| view.has_maintenance(id));
-            turn.commands.extend(drained.into_iter().map(Command::Reactivate));
-            return is_done.then(|| view.with_migration(&Migration { reactivates: false, ..migration }));
+            context.commands.extend(drained.into_iter().map(Command::Reactivate));
+            return is_done.then(|| migration_update(view, &Migration { reactivates: false, ..migration }));
         }
-        match view.migration_steps(&migration.route, true).into_iter().next() {
+        match migration_steps(view, &migration.route, true).into_iter().next() {
             Some(step) if step.action == StepAction::HandOver && self.has_handed_over => {}
             Some(step) if step.problem.is_some() => return None,
-            Some(step) => return self.take_step(turn, migration, step),
+            Some(step) => return self.take_step(view, context, migration, step),
             None => {}
         }
-        Some(view.with_migration(&Migration { state: MigrationState::Done, ..migration }))
+        Some(migration_update(view, &Migration { state: MigrationState::Done, ..migration }))
     }
 
     fn take_step(
         &mut self,
-        turn: &mut Turn<'_>,
+        view: &dyn OperationsView,
+        context: &mut Context,
         migration: Migration,
         step: MigrationStep,
     ) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
+        let now = context.now;
         let old = || step.from.iter().map(|machine| machine.agent_id.clone());
         match step.action {
             StepAction::Replace => {
                 let app_id = step.services.first()?.clone();
                 let leaving = view.live_instances(&app_id).filter(|one| old().any(|id| id == one.agent_id));
                 let task_ids = leaving.map(|instance| instance.task_id.clone()).collect();
-                let to = view
-                    .agents_of_route(&migration.route)
+                let to = agents_of_route(view, &migration.route)
                     .1
                     .iter()
                     .map(|agent| agent.id().to_owned())
                     .collect();
-                turn.commands.push(Command::Evict(Some(Eviction { app_id, task_ids, to, cause: CAUSE })));
+                context.commands.push(Command::Evict(Some(Eviction { app_id, task_ids, to, cause: CAUSE })));
             }
             StepAction::Move => {
                 let (volume, to) = (step.volumes.first()?.name.clone(), step.to.first()?.agent_id.clone());
-                match view
-                    .plan_transfer(&TransferRequest::Move { volume, to, leaves_host_paths: true }, now.wall)
-                {
+                match plan_transfer(
+                    view,
+                    &TransferRequest::Move { volume, to, leaves_host_paths: true },
+                    now.wall,
+                ) {
                     Ok(transfer) => {
-                        let mut draft = view.begin_transfer(&transfer);
+                        let mut draft = begin_transfer(view, &transfer);
                         draft.put_migration(&Migration { transfer: Some(transfer.number), ..migration });
                         return Some(draft);
                     }
@@ -122,7 +132,7 @@ impl MigrationProgress {
                         matches!(agent.availability, AgentAvailability::Active | AgentAvailability::Paused)
                     })
                 };
-                turn.commands.extend(old().filter(is_in_use).map(Command::Drain));
+                context.commands.extend(old().filter(is_in_use).map(Command::Drain));
             }
             StepAction::HandOver => {
                 let mut draft = RecordsDraft::new(view.state());
@@ -132,7 +142,7 @@ impl MigrationProgress {
                     draft.update.standby_agent_ids.extend(new);
                     return Some(draft);
                 }
-                turn.commands.push(Command::CheckVotes(draft.update.revision));
+                context.commands.push(Command::CheckVotes(draft.update.revision));
             }
         }
         None
@@ -141,10 +151,15 @@ impl MigrationProgress {
 
 impl Operations {
     /// A migration with its remaining steps.
-    pub(super) fn migration_status(&self, view: &View, migration: Migration, now: Mono) -> MigrationStatus {
+    pub(super) fn migration_status(
+        &self,
+        view: &dyn OperationsView,
+        migration: Migration,
+        now: Mono,
+    ) -> MigrationStatus {
         let has_steps = (migration.state.is_open() || migration.state == MigrationState::Planned)
             && !migration.reactivates;
-        let steps = if has_steps { view.migration_steps(&migration.route, false) } else { Vec::new() };
+        let steps = if has_steps { migration_steps(view, &migration.route, false) } else { Vec::new() };
         let transfer = migration.transfer.and_then(|number| view.records().transfers.get(&number));
         let first = steps.first().filter(|step| {
             migration.state == MigrationState::Running
@@ -160,144 +175,133 @@ impl Operations {
         MigrationStatus {
             current: transfer.map(|transfer| self.shown_transfer(view, transfer, now)),
             reasons: self.migration.refusal.iter().cloned().chain(of_services).chain(of_masters).collect(),
-            warnings: view.migration_warnings(&migration.route),
+            warnings: migration_warnings(view, &migration.route),
             steps,
             migration,
         }
     }
 }
 
-impl View {
-    fn with_migration(&self, migration: &Migration) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(self.state());
-        draft.put_migration(migration);
-        draft
-    }
+fn migration_update(view: &dyn AppsView, migration: &Migration) -> RecordsDraft {
+    let mut draft = RecordsDraft::new(view.state());
+    draft.put_migration(migration);
+    draft
+}
 
-    /// Goes on after the transfer of a step, or pauses if that has not succeeded.
-    fn follow_transfer(&self, mut migration: Migration, number: u64) -> Option<RecordsDraft> {
-        match self.records().transfers.get(&number) {
-            Some(transfer) if transfer.phase.is_open() => return None,
-            Some(transfer) if transfer.phase != Phase::Done => {
-                let outcome = transfer
-                    .problem
-                    .as_ref()
-                    .map_or_else(|| "was cancelled".to_owned(), |problem| format!("has failed: {problem}"));
-                (migration.state, migration.problem) =
-                    (MigrationState::Paused, Some(format!("{transfer} {outcome}")));
-            }
-            _ => {}
+/// Goes on after the transfer of a step, or pauses if that has not succeeded.
+fn follow_transfer(view: &dyn ClusterView, mut migration: Migration, number: u64) -> Option<RecordsDraft> {
+    match view.records().transfers.get(&number) {
+        Some(transfer) if transfer.phase.is_open() => return None,
+        Some(transfer) if transfer.phase != Phase::Done => {
+            let outcome = transfer
+                .problem
+                .as_ref()
+                .map_or_else(|| "was cancelled".to_owned(), |problem| format!("has failed: {problem}"));
+            (migration.state, migration.problem) =
+                (MigrationState::Paused, Some(format!("{transfer} {outcome}")));
         }
-        Some(self.with_migration(&Migration { transfer: None, ..migration }))
+        _ => {}
     }
+    Some(migration_update(view, &Migration { transfer: None, ..migration }))
+}
 
-    /// Forgets the standby of nodes that take tasks again, so that their next drain leaves them their votes.
-    fn forget_standby(&self) -> Option<RecordsDraft> {
-        let mut draft = RecordsDraft::new(self.state());
-        let is_out_of_use = |id: &String| {
-            self.nodes().get(id).is_some_and(|agent| agent.availability != AgentAvailability::Active)
-        };
-        draft.update.standby_agent_ids.retain(is_out_of_use);
-        (draft.update.standby_agent_ids != self.state().operations().standby_agent_ids()).then_some(draft)
-    }
+/// Forgets the standby of nodes that take tasks again, so that their next drain leaves them their votes.
+fn forget_standby(view: &dyn ClusterView) -> Option<RecordsDraft> {
+    let mut draft = RecordsDraft::new(view.state());
+    let is_out_of_use = |id: &String| {
+        view.nodes().get(id).is_some_and(|agent| agent.availability != AgentAvailability::Active)
+    };
+    draft.update.standby_agent_ids.retain(is_out_of_use);
+    (draft.update.standby_agent_ids != view.state().operations().standby_agent_ids()).then_some(draft)
+}
 
-    /// The migration after a request, and the update that records it.
-    pub(super) fn change_migration(
-        &self,
-        request: &MigrationRequest,
-        now: Now,
-    ) -> Result<(Migration, Option<RecordsDraft>), MarathonError> {
-        let (records, mut draft) = (self.records(), RecordsDraft::new(self.state()));
-        let missing = || {
-            MarathonError::NotFound(
-                "no migration goes on; `mesita cluster migrate --help` says how to begin one".to_owned(),
-            )
-        };
-        let open = records.open_migration().cloned().ok_or_else(missing);
-        let last = records.migration.as_ref().ok_or_else(missing);
-        let mut migration = match request {
-            MigrationRequest::Plan(route) => {
-                return Ok((self.new_migration(route, MigrationState::Planned, now)?, None));
-            }
-            MigrationRequest::Begin(route) => self.begin_migration(route, now)?,
-            MigrationRequest::Pause => Migration { state: MigrationState::Paused, ..open? },
-            MigrationRequest::Continue => {
-                Migration { state: MigrationState::Running, problem: None, ..open? }
-            }
-            MigrationRequest::Cancel => Migration { state: MigrationState::Cancelled, ..open? },
-            MigrationRequest::Reverse => self.reversal(last?, now)?,
-            MigrationRequest::ReverseOf(route) => match last? {
-                last if last.route == *route => self.reversal(last, now)?,
-                last if last.route == reversed(route) => return Ok((last.clone(), None)),
-                Migration { route: Route { from, to, .. }, .. } => {
-                    return Err(MarathonError::Exists(format!(
-                        "nothing was reversed: the last migration is another one, from {from} to {to}"
-                    )));
-                }
-            },
-        };
-        let transfer = migration.transfer.and_then(|number| records.transfers.get(&number));
-        if matches!(
-            request,
-            MigrationRequest::Cancel | MigrationRequest::Reverse | MigrationRequest::ReverseOf(_)
-        ) && let Some(Ok(cancelled)) = transfer.map(|transfer| self.cancel_transfer(transfer, now.wall))
-        {
-            (draft, migration.transfer) = (cancelled, None);
+/// The migration after a request, and the update that records it.
+pub(super) fn change_migration(
+    view: &dyn OperationsView,
+    request: &MigrationRequest,
+    now: Now,
+) -> Result<(Migration, Option<RecordsDraft>), MarathonError> {
+    let (records, mut draft) = (view.records(), RecordsDraft::new(view.state()));
+    let missing = || {
+        MarathonError::NotFound(
+            "no migration goes on; `mesita cluster migrate --help` says how to begin one".to_owned(),
+        )
+    };
+    let open = records.open_migration().cloned().ok_or_else(missing);
+    let last = records.migration.as_ref().ok_or_else(missing);
+    let mut migration = match request {
+        MigrationRequest::Plan(route) => {
+            return Ok((new_migration(view, route, MigrationState::Planned, now)?, None));
         }
-        draft.put_migration(&migration);
-        Ok((migration, Some(draft)))
-    }
-
-    fn reversal(&self, last: &Migration, now: Now) -> Result<Migration, MarathonError> {
-        if last.route.to == MachineSet::Others {
-            let remedy = "use `mesita cluster reactivate`, and `mesita volume move` for each volume";
-            return Err(MarathonError::BadRequest(format!(
-                "a reversal would move all of the cluster to {}; {remedy}",
-                last.route.from
-            )));
-        }
-        let new = self.new_migration(&reversed(&last.route), MigrationState::Running, now)?;
-        Ok(Migration { reactivates: true, transfer: last.transfer, ..new })
-    }
-
-    fn new_migration(
-        &self,
-        route: &Route,
-        state: MigrationState,
-        now: Now,
-    ) -> Result<Migration, MarathonError> {
-        let route = self.checked_route(route)?;
-        Ok(Migration {
-            route,
-            state,
-            started: Time(now.wall),
-            transfer: None,
-            reactivates: false,
-            problem: None,
-        })
-    }
-
-    fn begin_migration(&self, route: &Route, now: Now) -> Result<Migration, MarathonError> {
-        let new = self.new_migration(route, MigrationState::Running, now)?;
-        match self.records().open_migration() {
-            // A client that has lost its connection may ask again.
-            Some(open) if open.route == new.route => {
-                return Ok(Migration { state: new.state, problem: None, ..open.clone() });
-            }
-            Some(Migration { route: Route { from, to, .. }, .. }) => {
+        MigrationRequest::Begin(route) => begin_migration(view, route, now)?,
+        MigrationRequest::Pause => Migration { state: MigrationState::Paused, ..open? },
+        MigrationRequest::Continue => Migration { state: MigrationState::Running, problem: None, ..open? },
+        MigrationRequest::Cancel => Migration { state: MigrationState::Cancelled, ..open? },
+        MigrationRequest::Reverse => reversal(view, last?, now)?,
+        MigrationRequest::ReverseOf(route) => match last? {
+            last if last.route == *route => reversal(view, last, now)?,
+            last if last.route == reversed(route) => return Ok((last.clone(), None)),
+            Migration { route: Route { from, to, .. }, .. } => {
                 return Err(MarathonError::Exists(format!(
-                    "the migration from {from} to {to} goes on; wait for it, or end it with `mesita cluster migrate --cancel`"
+                    "nothing was reversed: the last migration is another one, from {from} to {to}"
                 )));
             }
-            None => {}
+        },
+    };
+    let transfer = migration.transfer.and_then(|number| records.transfers.get(&number));
+    if matches!(
+        request,
+        MigrationRequest::Cancel | MigrationRequest::Reverse | MigrationRequest::ReverseOf(_)
+    ) && let Some(Ok(cancelled)) = transfer.map(|transfer| cancel_transfer(view, transfer, now.wall))
+    {
+        (draft, migration.transfer) = (cancelled, None);
+    }
+    draft.put_migration(&migration);
+    Ok((migration, Some(draft)))
+}
+
+fn reversal(view: &dyn ClusterView, last: &Migration, now: Now) -> Result<Migration, MarathonError> {
+    if last.route.to == MachineSet::Others {
+        let remedy = "use `mesita cluster reactivate`, and `mesita volume move` for each volume";
+        return Err(MarathonError::BadRequest(format!(
+            "a reversal would move all of the cluster to {}; {remedy}",
+            last.route.from
+        )));
+    }
+    let new = new_migration(view, &reversed(&last.route), MigrationState::Running, now)?;
+    Ok(Migration { reactivates: true, transfer: last.transfer, ..new })
+}
+
+fn new_migration(
+    view: &dyn ClusterView,
+    route: &Route,
+    state: MigrationState,
+    now: Now,
+) -> Result<Migration, MarathonError> {
+    let route = checked_route(view, route)?;
+    Ok(Migration { route, state, started: Time(now.wall), transfer: None, reactivates: false, problem: None })
+}
+
+fn begin_migration(view: &dyn OperationsView, route: &Route, now: Now) -> Result<Migration, MarathonError> {
+    let new = new_migration(view, route, MigrationState::Running, now)?;
+    match view.records().open_migration() {
+        // A client that has lost its connection may ask again.
+        Some(open) if open.route == new.route => {
+            return Ok(Migration { state: new.state, problem: None, ..open.clone() });
         }
-        let problems: Vec<String> =
-            self.migration_steps(&new.route, false).into_iter().filter_map(|step| step.problem).collect();
-        if problems.is_empty() {
-            Ok(new)
-        } else {
-            Err(MarathonError::BadRequest(format!("nothing was moved: {}", problems.join("; "))))
+        Some(Migration { route: Route { from, to, .. }, .. }) => {
+            return Err(MarathonError::Exists(format!(
+                "the migration from {from} to {to} goes on; wait for it, or end it with `mesita cluster migrate --cancel`"
+            )));
         }
+        None => {}
+    }
+    let problems: Vec<String> =
+        migration_steps(view, &new.route, false).into_iter().filter_map(|step| step.problem).collect();
+    if problems.is_empty() {
+        Ok(new)
+    } else {
+        Err(MarathonError::BadRequest(format!("nothing was moved: {}", problems.join("; "))))
     }
 }
 

@@ -11,9 +11,15 @@ use mesita_api::migration::{MachineSet, MigrationStep, Route, StepAction};
 use mesita_api::transfers::Machine;
 use mesita_definitions::{AppSpec, Instance};
 
-use super::machines::Loads;
-use super::volume_groups::{VolumeGroup, uses_any};
-use crate::{AgentAvailability, KnownAgent, View};
+use super::copies::copy_problem;
+use super::machines::{Loads, agent_named, machine_at, machine_loads, room_refusal};
+use super::transfer_plan::readable_machine;
+use super::volume_groups::{
+    VolumeGroup, group_problem, host_path_problem, is_abandoned_volume, place_group_among, uses_any,
+    volume_groups,
+};
+use crate::replicas::is_primary;
+use crate::{AgentAvailability, ClusterView, KnownAgent, OperationsView, PlacementView};
 
 /// The label of a node that names its zone.
 const ZONE: &str = "zone";
@@ -50,190 +56,189 @@ impl KnownAgent {
     }
 }
 
-impl View {
-    /// The old and the new agents of a route.
-    pub(super) fn agents_of_route(&self, route: &Route) -> (Vec<&KnownAgent>, Vec<&KnownAgent>) {
-        let of = |set: &MachineSet, other: &MachineSet| {
-            self.nodes().agents().filter(|agent| agent.is_in(set, other)).collect()
-        };
-        (of(&route.from, &route.to), of(&route.to, &route.from))
-    }
+/// The old and the new agents of a route.
+pub(super) fn agents_of_route<'a>(
+    view: &'a dyn ClusterView,
+    route: &Route,
+) -> (Vec<&'a KnownAgent>, Vec<&'a KnownAgent>) {
+    let of = |set: &MachineSet, other: &MachineSet| {
+        view.nodes().agents().filter(|agent| agent.is_in(set, other)).collect()
+    };
+    (of(&route.from, &route.to), of(&route.to, &route.from))
+}
 
-    /// Checks that both ends of a route have machines, and none in common.
-    pub(super) fn checked_route(&self, route: &Route) -> Result<Route, MarathonError> {
-        let named = |set: &MachineSet| match set {
-            MachineSet::Node(typed) => self.agent_named(typed).map(|agent| {
-                let name = agent.machine().name;
-                MachineSet::Node(if self.agent_named(&name).is_ok() { name } else { agent.id().to_owned() })
-            }),
-            other => Ok(other.clone()),
+/// Checks that both ends of a route have machines, and none in common.
+pub(super) fn checked_route(view: &dyn ClusterView, route: &Route) -> Result<Route, MarathonError> {
+    let named = |set: &MachineSet| match set {
+        MachineSet::Node(typed) => agent_named(view, typed).map(|agent| {
+            let name = agent.machine().name;
+            MachineSet::Node(if agent_named(view, &name).is_ok() { name } else { agent.id().to_owned() })
+        }),
+        other => Ok(other.clone()),
+    };
+    let route = Route { from: named(&route.from)?, to: named(&route.to)?, ..*route };
+    let (from, to) = agents_of_route(view, &route);
+    if let Some((set, _)) =
+        [(&route.from, &from), (&route.to, &to)].into_iter().find(|(_, agents)| agents.is_empty())
+    {
+        let zones: BTreeSet<String> = view.nodes().iter().filter_map(|(_, agent)| agent.zone()).collect();
+        let zones = if zones.is_empty() {
+            "no node has a zone".to_owned()
+        } else {
+            format!("the zones are {}", Vec::from_iter(zones).join(", "))
         };
-        let route = Route { from: named(&route.from)?, to: named(&route.to)?, ..*route };
-        let (from, to) = self.agents_of_route(&route);
-        if let Some((set, _)) =
-            [(&route.from, &from), (&route.to, &to)].into_iter().find(|(_, agents)| agents.is_empty())
+        return Err(MarathonError::NotFound(match set {
+            MachineSet::Zone(zone) => format!(
+                "no node is in the zone {zone}: {zones}. A node gets one with --agent-attributes zone:{zone}"
+            ),
+            _ => "the cluster has no other node; let one join first".to_owned(),
+        }));
+    }
+    match from.iter().find(|old| to.iter().any(|new| new.id() == old.id())) {
+        Some(both) => Err(MarathonError::BadRequest(format!(
+            "{} is among both the old and the new machines",
+            both.machine().name
+        ))),
+        None => Ok(route),
+    }
+}
+
+/// The remaining steps, or only the first one.
+pub(super) fn migration_steps(
+    view: &dyn OperationsView,
+    route: &Route,
+    only_first: bool,
+) -> Vec<MigrationStep> {
+    let (from, mut to) = agents_of_route(view, route);
+    let hand_over = hand_over_step(route, &from, &to);
+    to.retain(|agent| agent.takes_tasks());
+    let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
+    let (mut steps, mut loads, mut drained) = (Vec::new(), machine_loads(view), Vec::new());
+    for app in view.apps() {
+        let present = view.statuses(app.id()).filter(|status| {
+            old.contains(status.instance.agent_id.as_str()) && !status.is_over && !status.is_unreachable
+        });
+        let (leaving, others): (Vec<&Instance>, Vec<&Instance>) = present
+            .map(|status| &**status.instance)
+            .partition(|one| !app.is_global && view.can_move(app, one));
+        if !leaving.is_empty() {
+            steps.push(replacement_step(view, app, &leaving, &to, &mut loads));
+            if only_first {
+                return steps;
+            }
+        }
+        drained.extend(others.iter().any(|one| !view.has_data_on_machine(one)).then(|| app.id().to_owned()));
+    }
+    let mut groups = volume_groups(view, true);
+    groups.sort_by_cached_key(|group| group.services.iter().any(|id| is_primary(view, id)));
+    for group in groups {
+        if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
+            && !group.volumes.iter().any(|volume| is_abandoned_volume(view, volume))
         {
-            let zones: BTreeSet<String> = self.nodes().iter().filter_map(|(_, agent)| agent.zone()).collect();
-            let zones = if zones.is_empty() {
-                "no node has a zone".to_owned()
-            } else {
-                format!("the zones are {}", Vec::from_iter(zones).join(", "))
-            };
-            return Err(MarathonError::NotFound(match set {
-                MachineSet::Zone(zone) => format!(
-                    "no node is in the zone {zone}: {zones}. A node gets one with --agent-attributes zone:{zone}"
-                ),
-                _ => "the cluster has no other node; let one join first".to_owned(),
-            }));
-        }
-        match from.iter().find(|old| to.iter().any(|new| new.id() == old.id())) {
-            Some(both) => Err(MarathonError::BadRequest(format!(
-                "{} is among both the old and the new machines",
-                both.machine().name
-            ))),
-            None => Ok(route),
+            steps.push(move_step(view, group, route, &to, &mut loads));
         }
     }
+    let is_open = |agent: &&&KnownAgent| match agent.availability {
+        AgentAvailability::Active | AgentAvailability::Paused => true,
+        AgentAvailability::MovesServices(_) | AgentAvailability::Draining => agent.is_reachable,
+        AgentAvailability::Drained => false,
+    };
+    let open: Vec<Machine> = from.iter().filter(is_open).map(|agent| agent.machine()).collect();
+    if !open.is_empty() {
+        let placed: Vec<String> =
+            drained.iter().filter(|id| view.app(id).is_some_and(|app| !app.is_global)).cloned().collect();
+        let problem = host_path_problem(view, &placed).filter(|_| !route.leaves_host_paths);
+        steps.push(MigrationStep {
+            action: StepAction::Drain,
+            services: drained,
+            from: open,
+            problem,
+            ..MigrationStep::default()
+        });
+    }
+    steps.extend(hand_over);
+    steps
+}
 
-    /// The remaining steps, or only the first one.
-    pub(super) fn migration_steps(&self, route: &Route, only_first: bool) -> Vec<MigrationStep> {
-        let (from, mut to) = self.agents_of_route(route);
-        let hand_over = hand_over_step(route, &from, &to);
-        to.retain(|agent| agent.takes_tasks());
-        let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
-        let (mut steps, mut loads, mut drained) = (Vec::new(), self.loads(), Vec::new());
-        for app in self.apps() {
-            let present = self.statuses(app.id()).filter(|status| {
-                old.contains(status.instance.agent_id.as_str()) && !status.is_over && !status.is_unreachable
-            });
-            let (leaving, others): (Vec<&Instance>, Vec<&Instance>) = present
-                .map(|status| &**status.instance)
-                .partition(|one| !app.is_global && self.can_move(app, one));
-            if !leaving.is_empty() {
-                steps.push(self.replacement_step(app, &leaving, &to, &mut loads));
-                if only_first {
-                    return steps;
-                }
-            }
-            drained
-                .extend(others.iter().any(|one| !self.has_data_on_machine(one)).then(|| app.id().to_owned()));
-        }
-        let mut groups = self.volume_groups(true);
-        groups.sort_by_cached_key(|group| group.services.iter().any(|id| self.is_primary(id)));
-        for group in groups {
-            if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
-                && !group.volumes.iter().any(|volume| self.is_outdated(volume))
-            {
-                steps.push(self.move_step(group, route, &to, &mut loads));
-            }
-        }
-        let is_open = |agent: &&&KnownAgent| match agent.availability {
-            AgentAvailability::Active | AgentAvailability::Paused => true,
-            AgentAvailability::MovesServices(_) | AgentAvailability::Draining => agent.is_reachable,
-            AgentAvailability::Drained => false,
+fn replacement_step(
+    view: &dyn PlacementView,
+    app: &AppSpec,
+    leaving: &[&Instance],
+    to: &[&KnownAgent],
+    loads: &mut Loads,
+) -> MigrationStep {
+    let mut step = MigrationStep { services: vec![app.id().to_owned()], ..MigrationStep::default() };
+    let staying =
+        view.live_instances(app.id()).filter(|one| leaving.iter().all(|left| left.task_id != one.task_id));
+    let mut placed: Vec<Instance> = staying.cloned().collect();
+    // Successors may run already.
+    for _ in 0..leaving.len().min(app.instances().saturating_sub(placed.len())) {
+        let load = |agent: &KnownAgent| loads.get(agent.id()).copied().unwrap_or_default().with(app, 1);
+        let mut agents = to.to_vec();
+        agents.sort_by_cached_key(|agent| {
+            (placed.iter().filter(|one| one.agent_id == agent.id()).count(), load(agent).rank())
+        });
+        let refusal = |agent: &&KnownAgent| room_refusal(view, app, agent, &placed, load(agent));
+        let Some(agent) = agents.iter().find(|agent| refusal(agent).is_none()) else {
+            let reason =
+                agents.first().and_then(refusal).unwrap_or_else(|| "no new machine takes tasks".to_owned());
+            step.problem = Some(format!("{} has no place: {reason}", app.id()));
+            break;
         };
-        let open: Vec<Machine> = from.iter().filter(is_open).map(|agent| agent.machine()).collect();
-        if !open.is_empty() {
-            let placed: Vec<String> =
-                drained.iter().filter(|id| self.app(id).is_some_and(|app| !app.is_global)).cloned().collect();
-            let problem = self.host_path_problem(&placed).filter(|_| !route.leaves_host_paths);
-            steps.push(MigrationStep {
-                action: StepAction::Drain,
-                services: drained,
-                from: open,
-                problem,
-                ..MigrationStep::default()
-            });
-        }
-        steps.extend(hand_over);
-        steps
+        loads.insert(agent.id().to_owned(), load(agent));
+        placed.push(view.planned_instance(app, agent));
+        step.to.push(agent.machine());
     }
+    step.from = leaving.iter().map(|one| machine_at(view, &one.agent_id, &one.host, false)).collect();
+    for machines in [&mut step.from, &mut step.to] {
+        machines.sort_by_key(|machine| (machine.name.clone(), machine.agent_id.clone()));
+        machines.dedup();
+    }
+    step
+}
 
-    fn replacement_step(
-        &self,
-        app: &AppSpec,
-        leaving: &[&Instance],
-        to: &[&KnownAgent],
-        loads: &mut Loads,
-    ) -> MigrationStep {
-        let mut step = MigrationStep { services: vec![app.id().to_owned()], ..MigrationStep::default() };
-        let staying = self
-            .live_instances(app.id())
-            .filter(|one| leaving.iter().all(|left| left.task_id != one.task_id));
-        let mut placed: Vec<Instance> = staying.cloned().collect();
-        // Successors may run already.
-        for _ in 0..leaving.len().min(app.instances().saturating_sub(placed.len())) {
-            let load = |agent: &KnownAgent| loads.get(agent.id()).copied().unwrap_or_default().with(app, 1);
-            let mut agents = to.to_vec();
-            agents.sort_by_cached_key(|agent| {
-                (placed.iter().filter(|one| one.agent_id == agent.id()).count(), load(agent).rank())
-            });
-            let refusal = |agent: &&KnownAgent| self.room_refusal(app, agent, &placed, load(agent));
-            let Some(agent) = agents.iter().find(|agent| refusal(agent).is_none()) else {
-                let reason = agents
-                    .first()
-                    .and_then(refusal)
-                    .unwrap_or_else(|| "no new machine takes tasks".to_owned());
-                step.problem = Some(format!("{} has no place: {reason}", app.id()));
-                break;
-            };
-            loads.insert(agent.id().to_owned(), load(agent));
-            placed.push(self.planned_instance(app, agent));
-            step.to.push(agent.machine());
-        }
-        step.from = leaving.iter().map(|one| self.machine_at(&one.agent_id, &one.host, false)).collect();
-        for machines in [&mut step.from, &mut step.to] {
-            machines.sort_by_key(|machine| (machine.name.clone(), machine.agent_id.clone()));
-            machines.dedup();
-        }
-        step
+fn move_step(
+    view: &dyn PlacementView,
+    group: VolumeGroup,
+    route: &Route,
+    to: &[&KnownAgent],
+    loads: &mut Loads,
+) -> MigrationStep {
+    let problem = group_problem(view, &group)
+        .or_else(|| group.volumes.iter().find_map(|volume| copy_problem(view, &volume.name)))
+        .or_else(|| readable_machine(view, &group).err().map(|error| error.to_string()))
+        .or_else(|| host_path_problem(view, &group.services).filter(|_| !route.leaves_host_paths));
+    let target = problem.map_or_else(|| place_group_among(view, &group, to, loads), Err);
+    let instances = group.services.iter().flat_map(|id| view.live_instances(id));
+    let users = instances.filter(|one| uses_any(one, &group.volumes));
+    let start_ms = users
+        .map(|one| {
+            one.started_ns
+                .map_or(0, |started| started.saturating_sub(one.staged_ns).max(0).unsigned_abs() / 1_000_000)
+        })
+        .max();
+    MigrationStep {
+        action: StepAction::Move,
+        from: group.machine.into_iter().collect(),
+        to: target.iter().cloned().collect(),
+        problem: target.err(),
+        // The last start may have had to get its image.
+        pause_ms: start_ms.map_or(0, |start_ms| SWITCH_MS + start_ms.min(SWITCH_MS)),
+        services: group.services,
+        volumes: group.volumes,
+        bytes: None,
     }
+}
 
-    fn move_step(
-        &self,
-        group: VolumeGroup,
-        route: &Route,
-        to: &[&KnownAgent],
-        loads: &mut Loads,
-    ) -> MigrationStep {
-        let problem = self
-            .group_problem(&group)
-            .or_else(|| group.volumes.iter().find_map(|volume| self.copy_hold(&volume.name)))
-            .or_else(|| self.readable_machine(&group).err().map(|error| error.to_string()))
-            .or_else(|| self.host_path_problem(&group.services).filter(|_| !route.leaves_host_paths));
-        let target = problem.map_or_else(|| self.place_group_among(&group, to, loads), Err);
-        let instances = group.services.iter().flat_map(|id| self.live_instances(id));
-        let users = instances.filter(|one| uses_any(one, &group.volumes));
-        let start_ms = users
-            .map(|one| {
-                one.started_ns.map_or(0, |started| {
-                    started.saturating_sub(one.staged_ns).max(0).unsigned_abs() / 1_000_000
-                })
-            })
-            .max();
-        MigrationStep {
-            action: StepAction::Move,
-            from: group.machine.into_iter().collect(),
-            to: target.iter().cloned().collect(),
-            problem: target.err(),
-            // The last start may have had to get its image.
-            pause_ms: start_ms.map_or(0, |start_ms| SWITCH_MS + start_ms.min(SWITCH_MS)),
-            services: group.services,
-            volumes: group.volumes,
-            bytes: None,
-        }
-    }
-
-    /// What the user should know about the masters after a migration.
-    pub(super) fn migration_warnings(&self, route: &Route) -> Vec<String> {
-        let (from, _) = self.agents_of_route(route);
-        let leaving = from.iter().filter(|agent| agent.has_master()).count();
-        let staying = self.nodes().iter().filter(|(_, agent)| agent.has_master()).count() - leaving;
-        let is_weaker = matches!(route.from, MachineSet::Zone(_)) && staying > 0 && staying < leaving.min(3);
-        Vec::from_iter(is_weaker.then(|| {
-            format!("only {staying} master(s) will vote, so the cluster will not survive the loss of one")
-        }))
-    }
+/// What the user should know about the masters after a migration.
+pub(super) fn migration_warnings(view: &dyn ClusterView, route: &Route) -> Vec<String> {
+    let (from, _) = agents_of_route(view, route);
+    let leaving = from.iter().filter(|agent| agent.has_master()).count();
+    let staying = view.nodes().iter().filter(|(_, agent)| agent.has_master()).count() - leaving;
+    let is_weaker = matches!(route.from, MachineSet::Zone(_)) && staying > 0 && staying < leaving.min(3);
+    Vec::from_iter(is_weaker.then(|| {
+        format!("only {staying} master(s) will vote, so the cluster will not survive the loss of one")
+    }))
 }
 
 fn hand_over_step(route: &Route, from: &[&KnownAgent], to: &[&KnownAgent]) -> Option<MigrationStep> {

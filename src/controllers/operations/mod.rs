@@ -45,5 +45,18 @@ mod verification;
 mod volume_groups;
 
 pub use autoscaling::Scale;
+pub use backups::{all_backups, find_backup};
+pub(crate) use contention::takes_snapshot_in;
+pub use contention::transfer_of;
+pub use copies::{
+    await_reports_after_restore, copy_reasons, give_up_unplaced, launch_claims, launch_conditions,
+    loss_advice, old_copies, recovery_advice, spared_volumes, volume_names,
+};
+pub(crate) use declared_backups::backup_warnings;
+pub(crate) use dump_proofs::check_declared_dumps;
+pub use dumps::{dump_services, load_commands};
+pub use holds::{held_instances, held_services, reservation_of, transfer_reasons, volume_hold};
+pub(crate) use machines::{machine_loads, room_refusal};
 pub use progress::Operations;
 pub use records::Records;
+pub use requests::answer_begin;

@@ -8,17 +8,21 @@ use mesita_api::volume_orders::OrderState;
 use mesita_base::time::{Mono, Now};
 use mesita_definitions::{AppSpec, Instance, State};
 
-use super::addresses::AddressCheck;
+use super::addresses::{AddressCheck, readdress_volumes};
 use super::autoscaling::Autoscaler;
 use super::backups::CleanupProgress;
-use super::copies::{CopyProgress, instance_volumes};
+use super::cluster_backups::update_cluster_backups;
+use super::copies::{CopyProgress, enforces_copies, instance_volumes, volume_names};
 use super::declared_backups::DeclaredBackups;
+use super::dump_proofs::update_dump_proofs;
 use super::migration::MigrationProgress;
 use super::rebalancing::Rebalancer;
 use super::records::{Records, RecordsDraft};
+use super::schedules::advance_schedules;
 use super::surveys::Surveys;
 use super::transfers::TransferWork;
-use crate::{Command, KnownAgent, Turn};
+use super::verification::advance_verifications;
+use crate::{Command, Context, KnownAgent, OperationsView};
 
 /// What only this leader knows of the work on the [`Records`].
 #[derive(Debug, Default)]
@@ -114,24 +118,29 @@ impl Operations {
     }
 
     /// Does the next part of the check. The first update of the records ends the check.
-    pub fn advance(&mut self, turn: &mut Turn<'_>) {
-        if let Some(draft) = self.parts.pop_front().and_then(|part| self.advance_part(turn, part)) {
+    pub fn advance(&mut self, view: &dyn OperationsView, context: &mut Context) {
+        if let Some(draft) = self.parts.pop_front().and_then(|part| self.advance_part(view, context, part)) {
             self.parts.clear();
-            turn.commands.push(Command::Record(Box::new(draft.finish())));
+            context.commands.push(Command::Record(Box::new(draft.finish())));
         }
     }
 
-    fn advance_part(&mut self, turn: &mut Turn<'_>, part: Part) -> Option<RecordsDraft> {
-        let (view, agenda) = (turn.view, &mut self.agenda);
+    fn advance_part(
+        &mut self,
+        view: &dyn OperationsView,
+        context: &mut Context,
+        part: Part,
+    ) -> Option<RecordsDraft> {
+        let agenda = &mut self.agenda;
         match part {
-            Part::Addresses => view.readdress_volumes(),
+            Part::Addresses => readdress_volumes(view),
             Part::Copies => {
-                if view.enforces_copies() && !std::mem::replace(&mut self.was_enforced, true) {
-                    view.volume_names().iter().for_each(|name| self.note_volume(name));
+                if enforces_copies(view) && !std::mem::replace(&mut self.was_enforced, true) {
+                    volume_names(view).iter().for_each(|name| self.note_volume(name));
                 }
-                self.copies.advance(turn, &mut self.surveys)
+                self.copies.advance(view, context, &mut self.surveys)
             }
-            Part::SurveyAnswers => self.surveys.apply_surveys(turn),
+            Part::SurveyAnswers => self.surveys.apply_surveys(view, context),
             Part::Transfers => {
                 let open: Vec<&Transfer> = view.records().open_transfers().collect();
                 self.transfers
@@ -142,29 +151,29 @@ impl Operations {
                 None
             }
             Part::Leftovers(transfer) => {
-                let begin = || TransferWork::begin(turn, agenda, &mut self.surveys, &transfer);
+                let begin = || TransferWork::begin(view, context, agenda, &mut self.surveys, &transfer);
                 let mut work = self.transfers.remove(&transfer.number).unwrap_or_else(begin);
-                work.end_leftovers(turn, &transfer);
+                work.end_leftovers(view, context, &transfer);
                 self.parts.push_front(Part::Transfer(transfer, Box::new(work)));
                 None
             }
             Part::Transfer(transfer, work) => {
                 let work = self.transfers.entry(transfer.number).or_insert(*work);
-                let early_end = work.advance_transfer(turn, agenda, &self.surveys, &transfer);
-                early_end.or_else(|| self.advance_together(turn, &transfer))
+                let early_end = work.advance_transfer(view, context, agenda, &self.surveys, &transfer);
+                early_end.or_else(|| self.advance_together(view, context, &transfer))
             }
-            Part::Migration => self.migration.advance(turn, agenda),
-            Part::Autoscaling => self.autoscaler.advance(turn, agenda),
-            Part::Rebalancing => self.rebalancer.advance(turn, agenda),
+            Part::Migration => self.migration.advance(view, context, agenda),
+            Part::Autoscaling => self.autoscaler.advance(view, context, agenda),
+            Part::Rebalancing => self.rebalancer.advance(view, context, agenda),
             Part::Schedules => self
                 .declared
-                .advance(view, agenda, turn.now)
-                .or_else(|| view.update_dump_proofs())
-                .or_else(|| view.update_cluster_backups(None, turn.now.wall))
-                .or_else(|| view.advance_verifications(turn.now.wall))
-                .or_else(|| view.advance_schedules(agenda, turn.now)),
-            Part::Cleanups => self.cleanups.advance(turn, agenda, &mut self.surveys),
-            Part::SurveyOrders => self.surveys.order_surveys(turn, agenda),
+                .advance(view, agenda, context.now)
+                .or_else(|| update_dump_proofs(view))
+                .or_else(|| update_cluster_backups(view, None, context.now.wall))
+                .or_else(|| advance_verifications(view, context.now.wall))
+                .or_else(|| advance_schedules(view, agenda, context.now)),
+            Part::Cleanups => self.cleanups.advance(view, context, agenda, &mut self.surveys),
+            Part::SurveyOrders => self.surveys.order_surveys(view, context, agenda),
         }
     }
 
@@ -174,8 +183,8 @@ impl Operations {
     }
 
     /// Handles the answer to [`Command::MeasureLoad`].
-    pub fn on_load(&mut self, turn: &Turn<'_>, sample: LoadSample) {
-        self.autoscaler.on_load(turn.view, sample, turn.now);
+    pub fn on_load(&mut self, view: &dyn OperationsView, context: &Context, sample: LoadSample) {
+        self.autoscaler.on_load(view, sample, context.now);
         self.is_due = true;
     }
 

@@ -12,10 +12,10 @@ use mesita_api::migration::{InstanceMove, RebalanceRequest, Rebalancing, Rebalan
 use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, Instance};
 
-use super::machines::Loads;
+use super::machines::{Loads, machine_at, machine_loads, room_refusal};
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use crate::{Command, Eviction, InstanceView, KnownAgent, Turn, View};
+use crate::{AppsView, ClusterView, Command, Context, Eviction, EvictionView, InstanceView, KnownAgent};
 
 /// Interval between looks at a move that has begun.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -50,15 +50,20 @@ struct Movable<'a> {
 }
 
 impl Rebalancer {
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
+    pub(super) fn advance(
+        &mut self,
+        view: &dyn EvictionView,
+        context: &mut Context,
+        agenda: &mut Agenda,
+    ) -> Option<RecordsDraft> {
+        let now = context.now;
         let record = view.records().rebalancing.clone();
         let interval = record.interval_seconds.map(Duration::from_secs).filter(|_| self.is_wanted);
         let is_on = (record.is_running || interval.is_some()) && view.records().open_migration().is_none();
         if !std::mem::replace(&mut self.was_running, is_on) && is_on {
             self.problems.clear();
         }
-        if self.follow_move(turn, agenda, is_on) || !is_on {
+        if self.follow_move(view, context, agenda, is_on) || !is_on {
             return None;
         }
         if let Some(interval) = interval.filter(|_| !record.is_running) {
@@ -69,25 +74,31 @@ impl Rebalancer {
             }
         }
         agenda.wake_at(now.mono.after(CHECK_INTERVAL));
-        if !view.is_confirmed() {
+        if !view.are_tasks_reconciled() {
             return None;
         }
         self.next_move = None;
         if let Some(next) = self.planned_moves(view, 1).pop() {
             let (task_ids, to) = ([next.task.clone()].into(), [next.to.agent_id.clone()].into());
             let eviction = Eviction { app_id: next.service.clone(), task_ids, to, cause: CAUSE };
-            turn.commands.push(Command::Evict(Some(eviction)));
+            context.commands.push(Command::Evict(Some(eviction)));
             self.current = Some((next, now.mono));
             return None;
         }
         // Services that are busy now may need moves later.
         self.is_wanted &= !view.state().deployments().is_empty();
-        record.is_running.then(|| view.with_rebalancing(&Rebalancing { is_running: false, ..record }))
+        record.is_running.then(|| rebalancing_update(view, &Rebalancing { is_running: false, ..record }))
     }
 
     /// Returns whether the move that has begun goes on.
-    fn follow_move(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda, is_on: bool) -> bool {
-        let (view, now) = (turn.view, turn.now);
+    fn follow_move(
+        &mut self,
+        view: &dyn EvictionView,
+        context: &mut Context,
+        agenda: &mut Agenda,
+        is_on: bool,
+    ) -> bool {
+        let now = context.now;
         let Some((current, since)) = self.current.clone() else { return false };
         let is_ending = view.status_of_task(&current.task).map(|status| status.killing);
         let has_target = view.nodes().get(&current.to.agent_id).is_some_and(KnownAgent::takes_tasks);
@@ -106,18 +117,18 @@ impl Rebalancer {
         }
         self.current = None;
         if view.eviction().is_some_and(|eviction| eviction.cause == CAUSE) {
-            turn.commands.push(Command::Evict(None));
+            context.commands.push(Command::Evict(None));
         }
         false
     }
 
     /// The apps that are at rest, healthy and without data. The move that has begun counts as done.
-    fn movable_apps<'a>(&self, view: &'a View, loads: &mut Loads) -> Vec<Movable<'a>> {
+    fn movable_apps<'a>(&self, view: &'a dyn EvictionView, loads: &mut Loads) -> Vec<Movable<'a>> {
         let mut movable = Vec::new();
         for app in view.apps().filter(|app| !app.is_global && app.instances() > 0) {
             let id = app.id();
             let current = self.current.as_ref().map(|(current, _)| current).filter(|one| one.service == id);
-            let is_at_rest = current.is_some() || !view.is_deployed(id) && view.is_done(id);
+            let is_at_rest = current.is_some() || !view.has_deployment(id) && view.is_done(id);
             let can_move =
                 |status: InstanceView<'_>| !status.has_ended && view.can_move(app, status.instance);
             if !is_at_rest
@@ -146,8 +157,8 @@ impl Rebalancer {
     }
 
     /// The next moves, each of which expects those before it.
-    fn planned_moves(&self, view: &View, most: usize) -> Vec<InstanceMove> {
-        let mut loads = view.loads();
+    fn planned_moves(&self, view: &dyn EvictionView, most: usize) -> Vec<InstanceMove> {
+        let mut loads = machine_loads(view);
         let (mut apps, mut moves) = (self.movable_apps(view, &mut loads), Vec::new());
         while moves.len() < most {
             let mut targets: Vec<&KnownAgent> = view.nodes().active().collect();
@@ -156,7 +167,7 @@ impl Rebalancer {
             // The spread of a service matters for its availability, so it comes first.
             let next = [true, false].into_iter().find_map(|spreads| {
                 let found = apps.iter().enumerate().filter_map(|(at, movable)| {
-                    Some((at, view.best_move(movable, spreads, &targets, &loads)?))
+                    Some((at, best_move(view, movable, spreads, &targets, &loads)?))
                 });
                 found.max_by_key(|(at, (_, _, one))| {
                     (loads.get(&one.from.agent_id).map(|load| load.rank()), std::cmp::Reverse(*at))
@@ -172,7 +183,7 @@ impl Rebalancer {
         moves
     }
 
-    pub(super) fn status(&self, view: &View, rebalancing: Rebalancing) -> RebalancingStatus {
+    pub(super) fn status(&self, view: &dyn EvictionView, rebalancing: Rebalancing) -> RebalancingStatus {
         RebalancingStatus {
             rebalancing,
             current: self.current.as_ref().map(|(current, _)| current.clone()),
@@ -182,96 +193,94 @@ impl Rebalancer {
     }
 }
 
-impl View {
-    fn with_rebalancing(&self, record: &Rebalancing) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(self.state());
-        draft.put_rebalancing(record);
-        draft
-    }
+fn rebalancing_update(view: &dyn AppsView, record: &Rebalancing) -> RecordsDraft {
+    let mut draft = RecordsDraft::new(view.state());
+    draft.put_rebalancing(record);
+    draft
+}
 
-    /// A move of an app that improves its spread, or else the load: the position of the instance, the target, and the move.
-    fn best_move<'a>(
-        &self,
-        movable: &Movable<'_>,
-        spreads: bool,
-        targets: &[&'a KnownAgent],
-        loads: &Loads,
-    ) -> Option<(usize, &'a KnownAgent, InstanceMove)> {
-        let Movable { app, instances } = movable;
-        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        instances.iter().for_each(|instance| *counts.entry(&instance.agent_id).or_default() += 1);
-        let (count, load) = (
-            |id: &str| counts.get(id).copied().unwrap_or(0),
-            |id: &str| loads.get(id).copied().unwrap_or_default(),
-        );
-        let sources: BTreeMap<&str, usize> = instances
-            .iter()
-            .enumerate()
-            .filter(|(_, one)| !one.task_id.is_empty())
-            .map(|(at, one)| (one.agent_id.as_str(), at))
-            .collect();
-        let mut sources: Vec<(&str, usize)> = sources.into_iter().collect();
-        sources.sort_by_key(|(id, _)| std::cmp::Reverse((count(id), load(id).rank())));
-        let (from, at, target) = sources
-            .iter()
-            .flat_map(|(from, at)| targets.iter().map(move |target| (*from, *at, *target)))
-            .find(|(from, at, target)| {
-                let after = load(target.id()).with(app, 1);
-                let relieves = count(from) > count(target.id())
-                    && load(from).instances > 1
-                    && after.rank() < load(from).rank();
-                if !(if spreads { count(from) > count(target.id()) + 1 } else { relieves }) {
-                    return false;
-                }
-                let mut others = instances.clone();
-                let moved = others.swap_remove(*at);
-                self.keeps_spread(app, &moved, target, &others)
-                    && self.room_refusal(app, target, &others, after).is_none()
-            })?;
-        let (source, to) = (self.machine_at(from, &instances[at].host, false), target.machine());
-        let reason = if spreads {
-            format!(
-                "{} has {} of its instances, and {} has {}",
-                source.name,
-                count(from),
-                to.name,
-                count(target.id())
-            )
-        } else {
-            let percent = |id: &str| load(id).rank().0 / 10_000;
-            let (more, fewer) = (load(from).instances, load(target.id()).instances);
-            format!(
-                "{} is {} % full with {more} instances, and {} {} % with {fewer}",
-                source.name,
-                percent(from),
-                to.name,
-                percent(target.id())
-            )
-        };
-        let (service, task) = (app.id().to_owned(), instances[at].task_id.clone());
-        Some((at, target, InstanceMove { service, task, from: source, to, reason }))
-    }
+/// A move of an app that improves its spread, or else the load: the position of the instance, the target, and the move.
+fn best_move<'a>(
+    view: &dyn EvictionView,
+    movable: &Movable<'_>,
+    spreads: bool,
+    targets: &[&'a KnownAgent],
+    loads: &Loads,
+) -> Option<(usize, &'a KnownAgent, InstanceMove)> {
+    let Movable { app, instances } = movable;
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    instances.iter().for_each(|instance| *counts.entry(&instance.agent_id).or_default() += 1);
+    let (count, load) = (
+        |id: &str| counts.get(id).copied().unwrap_or(0),
+        |id: &str| loads.get(id).copied().unwrap_or_default(),
+    );
+    let sources: BTreeMap<&str, usize> = instances
+        .iter()
+        .enumerate()
+        .filter(|(_, one)| !one.task_id.is_empty())
+        .map(|(at, one)| (one.agent_id.as_str(), at))
+        .collect();
+    let mut sources: Vec<(&str, usize)> = sources.into_iter().collect();
+    sources.sort_by_key(|(id, _)| std::cmp::Reverse((count(id), load(id).rank())));
+    let (from, at, target) = sources
+        .iter()
+        .flat_map(|(from, at)| targets.iter().map(move |target| (*from, *at, *target)))
+        .find(|(from, at, target)| {
+            let after = load(target.id()).with(app, 1);
+            let relieves = count(from) > count(target.id())
+                && load(from).instances > 1
+                && after.rank() < load(from).rank();
+            if !(if spreads { count(from) > count(target.id()) + 1 } else { relieves }) {
+                return false;
+            }
+            let mut others = instances.clone();
+            let moved = others.swap_remove(*at);
+            view.keeps_spread(app, &moved, target, &others)
+                && room_refusal(view, app, target, &others, after).is_none()
+        })?;
+    let (source, to) = (machine_at(view, from, &instances[at].host, false), target.machine());
+    let reason = if spreads {
+        format!(
+            "{} has {} of its instances, and {} has {}",
+            source.name,
+            count(from),
+            to.name,
+            count(target.id())
+        )
+    } else {
+        let percent = |id: &str| load(id).rank().0 / 10_000;
+        let (more, fewer) = (load(from).instances, load(target.id()).instances);
+        format!(
+            "{} is {} % full with {more} instances, and {} {} % with {fewer}",
+            source.name,
+            percent(from),
+            to.name,
+            percent(target.id())
+        )
+    };
+    let (service, task) = (app.id().to_owned(), instances[at].task_id.clone());
+    Some((at, target, InstanceMove { service, task, from: source, to, reason }))
+}
 
-    /// The record after a request, and its update.
-    pub(super) fn change_rebalancing(
-        &self,
-        request: &RebalanceRequest,
-    ) -> Result<(Rebalancing, RecordsDraft), MarathonError> {
-        let mut record = self.records().rebalancing.clone();
-        match request {
-            RebalanceRequest::Begin if self.records().open_migration().is_some() => {
-                return Err(MarathonError::Exists("a migration goes on; rebalance after its end".to_owned()));
-            }
-            RebalanceRequest::Automatic(Some(seconds)) if !(1..=MAX_INTERVAL_SECONDS).contains(seconds) => {
-                return Err(MarathonError::BadRequest(
-                    "the interval of the rebalancing must be from a second to a day".to_owned(),
-                ));
-            }
-            RebalanceRequest::Begin => record.is_running = true,
-            RebalanceRequest::Cancel => record.is_running = false,
-            RebalanceRequest::Automatic(seconds) => record.interval_seconds = *seconds,
+/// The record after a request, and its update.
+pub(super) fn change_rebalancing(
+    view: &dyn ClusterView,
+    request: &RebalanceRequest,
+) -> Result<(Rebalancing, RecordsDraft), MarathonError> {
+    let mut record = view.records().rebalancing.clone();
+    match request {
+        RebalanceRequest::Begin if view.records().open_migration().is_some() => {
+            return Err(MarathonError::Exists("a migration goes on; rebalance after its end".to_owned()));
         }
-        let draft = self.with_rebalancing(&record);
-        Ok((record, draft))
+        RebalanceRequest::Automatic(Some(seconds)) if !(1..=MAX_INTERVAL_SECONDS).contains(seconds) => {
+            return Err(MarathonError::BadRequest(
+                "the interval of the rebalancing must be from a second to a day".to_owned(),
+            ));
+        }
+        RebalanceRequest::Begin => record.is_running = true,
+        RebalanceRequest::Cancel => record.is_running = false,
+        RebalanceRequest::Automatic(seconds) => record.interval_seconds = *seconds,
     }
+    let draft = rebalancing_update(view, &record);
+    Ok((record, draft))
 }

@@ -14,10 +14,13 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
 use serde_json::{Value, json};
 
+use super::contention::{check_record, idle_group};
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use super::transfer_plan::{BackupMethod, refused};
-use crate::View;
+use super::transfer_plan::{BackupMethod, begin_transfer, checked_store, plan_backup, refused};
+use super::volume_groups::{group_problem, volume_group};
+use crate::replicas::{is_primary, is_up, replica_volumes};
+use crate::{ClusterView, VolumesView};
 
 /// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(15);
@@ -76,158 +79,166 @@ pub(super) fn new_schedule(number: u32, schedule: ScheduleRequest, now: Timestam
     Schedule { number, schedule, done_until: Time(now), failure: None, declared: None }
 }
 
-impl View {
-    /// Adds a schedule, or changes the one with the same times and the same store.
-    pub(super) fn set_schedule(
-        &self,
-        volume: &str,
-        request: &ScheduleRequest,
-        now: Timestamp,
-    ) -> Result<RecordsDraft, MarathonError> {
-        self.check_record(volume)?;
-        let problem = self
-            .group_problem(&self.volume_group(volume, false)?)
-            .or_else(|| Timetable::new(&request.cron, &request.time_zone).err());
-        if let Some(problem) = problem {
-            return refused(problem);
-        }
-        if !(1..=MAX_BACKUPS).contains(&request.keep) {
-            return refused(format!("a schedule keeps from 1 to {MAX_BACKUPS} backups"));
-        }
-        let request = ScheduleRequest { store: self.checked_store(&request.store)?, ..request.clone() };
-        let mut draft = RecordsDraft::new(self.state());
-        let record = draft.volume(self.records(), volume);
-        let number = match record.schedules.iter().position(|known| known.schedule.is_same(&request)) {
-            Some(at) => undeclared(volume, &record.schedules.remove(at))?,
-            None => self.new_schedule_number(volume, record)?,
+/// Adds a schedule, or changes the one with the same times and the same store.
+pub(super) fn set_schedule(
+    view: &dyn VolumesView,
+    volume: &str,
+    request: &ScheduleRequest,
+    now: Timestamp,
+) -> Result<RecordsDraft, MarathonError> {
+    check_record(view, volume)?;
+    let problem = group_problem(view, &volume_group(view, volume, false)?)
+        .or_else(|| Timetable::new(&request.cron, &request.time_zone).err());
+    if let Some(problem) = problem {
+        return refused(problem);
+    }
+    if !(1..=MAX_BACKUPS).contains(&request.keep) {
+        return refused(format!("a schedule keeps from 1 to {MAX_BACKUPS} backups"));
+    }
+    let request = ScheduleRequest { store: checked_store(view, &request.store)?, ..request.clone() };
+    let mut draft = RecordsDraft::new(view.state());
+    let record = draft.volume(view.records(), volume);
+    let number = match record.schedules.iter().position(|known| known.schedule.is_same(&request)) {
+        Some(at) => undeclared(volume, &record.schedules.remove(at))?,
+        None => new_schedule_number(view, volume, record)?,
+    };
+    record.schedules.push(new_schedule(number, request, now));
+    record.schedules.sort_by_key(|schedule| schedule.number);
+    Ok(draft)
+}
+
+/// The number of a schedule that a command adds.
+fn new_schedule_number(
+    view: &dyn ClusterView,
+    volume: &str,
+    record: &VolumeRecord,
+) -> Result<u32, MarathonError> {
+    if record.schedules.len() >= MAX_SCHEDULES {
+        return refused(format!(
+            "{volume} has {MAX_SCHEDULES} schedules, which is the limit; remove one with `mesita volume backup {volume} --no-schedule=NUMBER`"
+        ));
+    }
+    if !view.has_copy_records() {
+        let problem = format!(
+            "{volume} has a schedule; upgrade all masters for a second one, or remove it with --no-schedule"
+        );
+        return if record.schedules.is_empty() {
+            Ok(FIRST_SCHEDULE)
+        } else {
+            Err(MarathonError::NotImplemented(problem))
         };
-        record.schedules.push(new_schedule(number, request, now));
-        record.schedules.sort_by_key(|schedule| schedule.number);
-        Ok(draft)
     }
+    Ok(unused_schedule_number(view, volume, record))
+}
 
-    /// The number of a schedule that a command adds.
-    fn new_schedule_number(&self, volume: &str, record: &VolumeRecord) -> Result<u32, MarathonError> {
-        if record.schedules.len() >= MAX_SCHEDULES {
-            return refused(format!(
-                "{volume} has {MAX_SCHEDULES} schedules, which is the limit; remove one with `mesita volume backup {volume} --no-schedule=NUMBER`"
-            ));
-        }
-        if !self.has_copy_records() {
-            let problem = format!(
-                "{volume} has a schedule; upgrade all masters for a second one, or remove it with --no-schedule"
-            );
-            return if record.schedules.is_empty() {
-                Ok(FIRST_SCHEDULE)
-            } else {
-                Err(MarathonError::NotImplemented(problem))
-            };
-        }
-        Ok(self.unused_schedule_number(volume, record))
+/// A number that no schedule and no backup of the volume has, so that the new schedule inherits no archives.
+pub(super) fn unused_schedule_number(view: &dyn ClusterView, volume: &str, record: &VolumeRecord) -> u32 {
+    let open = view.records().open_transfers().filter(|transfer| transfer.has_volume(volume));
+    let open = open.filter_map(|transfer| match transfer.purpose {
+        Purpose::Backup { schedule, .. } => schedule,
+        _ => None,
+    });
+    let of_backups = record.backups.iter().filter_map(Backup::schedule_number);
+    let used = record.schedules.iter().map(|schedule| schedule.number).chain(of_backups).chain(open);
+    used.max().map_or(FIRST_SCHEDULE, |highest| highest.saturating_add(1))
+}
+
+/// Removes the schedule with a number, or all. Their backups stay.
+pub(super) fn remove_schedule(
+    view: &dyn ClusterView,
+    volume: &str,
+    number: Option<u32>,
+) -> Result<RecordsDraft, MarathonError> {
+    let mut draft = RecordsDraft::new(view.state());
+    let schedules = &mut draft.volume(view.records(), volume).schedules;
+    let removed = schedules.extract_if(.., |schedule| number.is_none_or(|number| number == schedule.number));
+    if removed.map(|schedule| undeclared(volume, &schedule)).collect::<Result<Vec<_>, _>>()?.is_empty() {
+        let number = number.map(|number| format!(" {number}")).unwrap_or_default();
+        return Err(MarathonError::NotFound(format!(
+            "{volume} has no schedule{number}; `mesita volume backups` lists them"
+        )));
     }
+    Ok(draft)
+}
 
-    /// A number that no schedule and no backup of the volume has, so that the new schedule inherits no archives.
-    pub(super) fn unused_schedule_number(&self, volume: &str, record: &VolumeRecord) -> u32 {
-        let open = self.records().open_transfers().filter(|transfer| transfer.has_volume(volume));
-        let open = open.filter_map(|transfer| match transfer.purpose {
-            Purpose::Backup { schedule, .. } => schedule,
-            _ => None,
+/// All schedules, each with its volume and the record of that.
+pub(super) fn all_schedules(
+    view: &dyn ClusterView,
+) -> impl Iterator<Item = (&String, &VolumeRecord, &Schedule)> {
+    let records = view.records().volumes.iter();
+    records.flat_map(|(name, record)| record.schedules.iter().map(move |schedule| (name, record, schedule)))
+}
+
+pub(super) fn shown_schedules(view: &dyn ClusterView) -> Vec<Value> {
+    let shown = |(name, record, schedule): (&String, &VolumeRecord, &Schedule)| {
+        json!({
+            "volume": name, "number": schedule.number, "schedule": schedule.schedule, "next": next_backup(schedule).map(Time),
+            "failure": schedule.failure, "lastSuccess": record.last_success(schedule),
+            "retention": schedule.retention(), "declaredBy": schedule.declared.as_ref().map(|declared| &declared.app),
+        })
+    };
+    all_schedules(view).map(shown).collect()
+}
+
+/// The volumes of replicas that declare a schedule, with its position. One backup serves all; the first volume is best for it.
+fn replicas_with_schedule<'a>(
+    view: &'a dyn ClusterView,
+    volume: &str,
+    schedule: &Schedule,
+) -> Vec<(&'a str, usize)> {
+    let mut all = replica_volumes(view, volume);
+    all.retain(|_| schedule.declared.is_some());
+    all.sort_by_cached_key(|(app, _)| (!is_up(view, app), is_primary(view, app.id())));
+    let is_same = |other: &Schedule| other.schedule.is_same(&schedule.schedule);
+    let position = |name: &str| view.records().volumes.get(name)?.schedules.iter().position(is_same);
+    all.into_iter().filter_map(|(_, name)| Some((name, position(name)?))).collect()
+}
+
+/// Begins the backup that is due the longest. All its times that have passed meanwhile lead to this one.
+pub(super) fn advance_schedules(
+    view: &dyn VolumesView,
+    agenda: &mut Agenda,
+    now: Now,
+) -> Option<RecordsDraft> {
+    let times = all_schedules(view)
+        .filter(|(.., one)| one.declared.as_ref().is_none_or(|declared| !declared.is_blocked))
+        .filter_map(|(name, _, one)| Some((next_backup(one)?, name.clone(), one.clone())));
+    let mut times: Vec<(Timestamp, String, Schedule)> = times.collect();
+    times.sort_by_key(|(due, ..)| *due);
+    for (due, name, mut schedule) in times {
+        if due > now.wall {
+            agenda.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
+            break;
+        }
+        let replicas = replicas_with_schedule(view, &name, &schedule);
+        // The schedule of that volume is due, too, or has made this backup already.
+        if replicas.first().is_some_and(|(best, _)| *best != name) {
+            continue;
+        }
+        let planned = idle_group(view, &name, false).and_then(|group| {
+            let (store, method) = (Some(&schedule.schedule.store), BackupMethod::of(&schedule));
+            plan_backup(view, group, store, method, Some(schedule.number), now.wall)
         });
-        let of_backups = record.backups.iter().filter_map(Backup::schedule_number);
-        let used = record.schedules.iter().map(|schedule| schedule.number).chain(of_backups).chain(open);
-        used.max().map_or(FIRST_SCHEDULE, |highest| highest.saturating_add(1))
-    }
-
-    /// Removes the schedule with a number, or all. Their backups stay.
-    pub(super) fn remove_schedule(
-        &self,
-        volume: &str,
-        number: Option<u32>,
-    ) -> Result<RecordsDraft, MarathonError> {
-        let mut draft = RecordsDraft::new(self.state());
-        let schedules = &mut draft.volume(self.records(), volume).schedules;
-        let removed =
-            schedules.extract_if(.., |schedule| number.is_none_or(|number| number == schedule.number));
-        if removed.map(|schedule| undeclared(volume, &schedule)).collect::<Result<Vec<_>, _>>()?.is_empty() {
-            let number = number.map(|number| format!(" {number}")).unwrap_or_default();
-            return Err(MarathonError::NotFound(format!(
-                "{volume} has no schedule{number}; `mesita volume backups` lists them"
-            )));
-        }
-        Ok(draft)
-    }
-
-    /// All schedules, each with its volume and the record of that.
-    pub(super) fn schedules(&self) -> impl Iterator<Item = (&String, &VolumeRecord, &Schedule)> {
-        let records = self.records().volumes.iter();
-        records
-            .flat_map(|(name, record)| record.schedules.iter().map(move |schedule| (name, record, schedule)))
-    }
-
-    pub(super) fn shown_schedules(&self) -> Vec<Value> {
-        let shown = |(name, record, schedule): (&String, &VolumeRecord, &Schedule)| {
-            json!({
-                "volume": name, "number": schedule.number, "schedule": schedule.schedule, "next": next_backup(schedule).map(Time),
-                "failure": schedule.failure, "lastSuccess": record.last_success(schedule),
-                "retention": schedule.retention(), "declaredBy": schedule.declared.as_ref().map(|declared| &declared.app),
-            })
+        let mut draft = match planned {
+            Ok(transfer) => begin_transfer(view, &transfer),
+            // The end of the other transfer wakes the schedule.
+            Err(MarathonError::Exists(_)) => continue,
+            Err(refusal) => {
+                schedule.failure = Some(refusal.to_string());
+                RecordsDraft::new(view.state())
+            }
         };
-        self.schedules().map(shown).collect()
-    }
-
-    /// The volumes of replicas that declare a schedule, with its position. One backup serves all; the first volume is best for it.
-    fn replicas_with_schedule(&self, volume: &str, schedule: &Schedule) -> Vec<(&str, usize)> {
-        let mut all = self.replica_volumes(volume);
-        all.retain(|_| schedule.declared.is_some());
-        all.sort_by_cached_key(|(app, _)| (!self.is_up(app), self.is_primary(app.id())));
-        let is_same = |other: &Schedule| other.schedule.is_same(&schedule.schedule);
-        let position = |name: &str| self.records().volumes.get(name)?.schedules.iter().position(is_same);
-        all.into_iter().filter_map(|(_, name)| Some((name, position(name)?))).collect()
-    }
-
-    /// Begins the backup that is due the longest. All its times that have passed meanwhile lead to this one.
-    pub(super) fn advance_schedules(&self, agenda: &mut Agenda, now: Now) -> Option<RecordsDraft> {
-        let times = self
-            .schedules()
-            .filter(|(.., one)| one.declared.as_ref().is_none_or(|declared| !declared.is_blocked))
-            .filter_map(|(name, _, one)| Some((next_backup(one)?, name.clone(), one.clone())));
-        let mut times: Vec<(Timestamp, String, Schedule)> = times.collect();
-        times.sort_by_key(|(due, ..)| *due);
-        for (due, name, mut schedule) in times {
-            if due > now.wall {
-                agenda.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
-                break;
-            }
-            let replicas = self.replicas_with_schedule(&name, &schedule);
-            // The schedule of that volume is due, too, or has made this backup already.
-            if replicas.first().is_some_and(|(best, _)| *best != name) {
-                continue;
-            }
-            let planned = self.free_group(&name, false).and_then(|group| {
-                let (store, method) = (Some(&schedule.schedule.store), BackupMethod::of(&schedule));
-                self.plan_backup(group, store, method, Some(schedule.number), now.wall)
-            });
-            let mut draft = match planned {
-                Ok(transfer) => self.begin_transfer(&transfer),
-                // The end of the other transfer wakes the schedule.
-                Err(MarathonError::Exists(_)) => continue,
-                Err(refusal) => {
-                    schedule.failure = Some(refusal.to_string());
-                    RecordsDraft::new(self.state())
-                }
-            };
-            for (other, at) in replicas.into_iter().skip(1) {
-                let skipped = &mut draft.volume(self.records(), other).schedules[at];
-                (skipped.done_until, skipped.failure) = (Time(now.wall), None);
-            }
-            schedule.done_until = Time(now.wall);
-            let schedules = &mut draft.volume(self.records(), &name).schedules;
-            schedules
-                .iter_mut()
-                .filter(|one| one.number == schedule.number)
-                .for_each(|one| one.clone_from(&schedule));
-            return Some(draft);
+        for (other, at) in replicas.into_iter().skip(1) {
+            let skipped = &mut draft.volume(view.records(), other).schedules[at];
+            (skipped.done_until, skipped.failure) = (Time(now.wall), None);
         }
-        None
+        schedule.done_until = Time(now.wall);
+        let schedules = &mut draft.volume(view.records(), &name).schedules;
+        schedules
+            .iter_mut()
+            .filter(|one| one.number == schedule.number)
+            .for_each(|one| one.clone_from(&schedule));
+        return Some(draft);
     }
+    None
 }

@@ -14,9 +14,12 @@ use mesita_api::volume_record::VolumeRecord;
 use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::VolumeLocation;
 
+use super::backups::retain_backups;
+use super::contention::transfer_of;
+use super::copies::{claim_for, enforces_copies, is_released_on, location_of, responsible_machine};
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use crate::{Command, Turn, View};
+use crate::{ClusterView, Command, Context};
 
 /// Interval between the surveys of a node with volumes. It is also the longest pause after failures.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
@@ -92,8 +95,13 @@ impl Surveys {
     }
 
     /// Begins the surveys that are due, and repeats the orders of those that go on.
-    pub(super) fn order_surveys(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
+    pub(super) fn order_surveys(
+        &mut self,
+        view: &dyn ClusterView,
+        context: &mut Context,
+        agenda: &mut Agenda,
+    ) -> Option<RecordsDraft> {
+        let now = context.now;
         if !view.has_copy_records() {
             return None;
         }
@@ -108,10 +116,10 @@ impl Surveys {
                 Some(_) if open_count < MAX_OPEN_SURVEYS => {
                     // The epoch only tells the order from those of earlier leaders.
                     let order = VolumeOrder {
-                        epoch: turn.rng.bits() >> 32,
+                        epoch: context.rng.bits() >> 32,
                         agent_id: id.clone(),
                         volumes: Vec::new(),
-                        step: view.survey_step(id),
+                        step: survey_step(view, id),
                     };
                     let first_round = agenda.round + 1;
                     (agent.due, agent.open) =
@@ -124,15 +132,19 @@ impl Surveys {
                 agent.open.as_mut().filter(|open| open.round.is_none() && open.answer.is_none())
             {
                 let round = *open.round.insert(agenda.next_round());
-                turn.commands.push(Command::OrderVolumes(round, Box::new(open.order.clone())));
+                context.commands.push(Command::OrderVolumes(round, Box::new(open.order.clone())));
             }
         }
         None
     }
 
     /// Records the first answer that changes anything.
-    pub(super) fn apply_surveys(&mut self, turn: &mut Turn<'_>) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
+    pub(super) fn apply_surveys(
+        &mut self,
+        view: &dyn ClusterView,
+        context: &mut Context,
+    ) -> Option<RecordsDraft> {
+        let now = context.now;
         let is_answered = |agent: &AgentSurvey| agent.open.as_ref().is_some_and(|open| open.answer.is_some());
         while let Some(id) = self.agents.iter().find(|(_, one)| is_answered(one)).map(|(id, _)| id.clone()) {
             let mut agent = self.agents.remove(&id)?;
@@ -142,7 +154,7 @@ impl Surveys {
             let pause = match open.answer? {
                 Ok(survey) => {
                     agent.failures = 0;
-                    agent.note_unclaimed(turn, &survey);
+                    agent.note_unclaimed(view, context, &survey);
                     self.apply_survey(view, &machine, &survey, &mut result, &mut draft, now.wall)
                 }
                 Err(error) => {
@@ -161,8 +173,8 @@ impl Surveys {
     }
 
     /// The hosts with the newest copy of a volume that the cluster does not know.
-    pub(super) fn unclaimed_hosts<'a>(&self, view: &'a View, name: &str) -> Vec<&'a str> {
-        if !view.enforces_copies() || view.knows_volume(name) {
+    pub(super) fn unclaimed_hosts<'a>(&self, view: &'a dyn ClusterView, name: &str) -> Vec<&'a str> {
+        if !enforces_copies(view) || knows_volume(view, name) {
             return Vec::new();
         }
         let agents = self.agents.iter();
@@ -176,7 +188,7 @@ impl Surveys {
     /// Returns the pause until the next survey of the machine, if it needs one.
     fn apply_survey(
         &self,
-        view: &View,
+        view: &dyn ClusterView,
         machine: &Machine,
         survey: &Survey,
         result: &mut SurveyResult,
@@ -189,11 +201,11 @@ impl Surveys {
         let mut shorten = |to: Duration| pause = Some(pause.map_or(to, |pause| pause.min(to)));
         for (name, record) in &records.volumes {
             let found = reported.remove(name).unwrap_or_default();
-            if !view.concerns(record, machine) && (found.is_empty() || !view.knows_volume(name)) {
+            if !involves_machine(view, record, machine) && (found.is_empty() || !knows_volume(view, name)) {
                 continue;
             }
             let is_newer = self.changed_after.get(name).is_some_and(|round| *round >= result.first_round);
-            if is_newer || view.is_being_switched(name, machine) {
+            if is_newer || is_being_switched(view, name, machine) {
                 result.unsettled.insert(name.clone());
                 shorten(if is_newer { Duration::ZERO } else { UNFINISHED_DELAY });
             } else if survey.unreadable.contains(name) {
@@ -202,10 +214,11 @@ impl Surveys {
             } else {
                 let report =
                     VolumeReport { name, machine, found, is_unmanaged: survey.unmanaged.contains(name), now };
-                view.merge_report(&report, draft);
+                merge_report(view, &report, draft);
                 let merged = draft.volume(records, name);
-                let is_unfinished =
-                    |copy: &KnownCopy| copy.contents.is_none() && view.keeps(machine, copy, record);
+                let is_unfinished = |copy: &KnownCopy| {
+                    copy.contents.is_none() && is_responsible_for(view, machine, copy, record)
+                };
                 if merged != record {
                     result.unsettled.insert(name.clone());
                     shorten(Duration::ZERO);
@@ -225,7 +238,7 @@ impl Surveys {
     /// A machine cannot report them. A backup changes no copy, so it goes on without that.
     pub(super) fn is_surveyed(
         &self,
-        view: &View,
+        view: &dyn ClusterView,
         transfer: &Transfer,
         round: u64,
     ) -> Result<bool, TransferError> {
@@ -252,198 +265,203 @@ impl Surveys {
 }
 
 impl AgentSurvey {
-    fn note_unclaimed(&mut self, turn: &mut Turn<'_>, survey: &Survey) {
+    fn note_unclaimed(&mut self, view: &dyn ClusterView, context: &mut Context, survey: &Survey) {
         let found = survey.copies.iter().filter(|copy| !copy.is_set_aside).map(|copy| &copy.metadata);
         let found = found
-            .filter(|copy| copy.role.is_none() && !copy.is_outdated && !turn.view.knows_volume(&copy.volume));
+            .filter(|copy| copy.role.is_none() && !copy.is_outdated && !knows_volume(view, &copy.volume));
         let unclaimed = found.map(|copy| (copy.volume.clone(), copy.stamp.generation)).collect();
         if std::mem::replace(&mut self.unclaimed, unclaimed) != self.unclaimed {
-            turn.commands.push(Command::ReviveOffers);
+            context.commands.push(Command::ReviveOffers);
         }
     }
 }
 
-impl View {
-    fn survey_step(&self, agent_id: &str) -> Step {
-        let machine = self.nodes().get(agent_id).map(|agent| agent.machine()).unwrap_or_default();
-        let records = self.records().volumes.iter();
-        let claimed = records.filter(|(name, record)| {
-            self.concerns(record, &machine) && !self.is_being_switched(name, &machine)
-        });
-        Step::Survey(claimed.map(|(name, _)| self.claim(name, &machine)).collect())
-    }
+fn survey_step(view: &dyn ClusterView, agent_id: &str) -> Step {
+    let machine = view.nodes().get(agent_id).map(|agent| agent.machine()).unwrap_or_default();
+    let records = view.records().volumes.iter();
+    let claimed = records.filter(|(name, record)| {
+        involves_machine(view, record, &machine) && !is_being_switched(view, name, &machine)
+    });
+    Step::Survey(claimed.map(|(name, _)| claim_for(view, name, &machine)).collect())
+}
 
-    fn concerns(&self, record: &VolumeRecord, machine: &Machine) -> bool {
-        record.all_copies().any(|copy| self.keeps(machine, copy, record)) || record.awaits(machine)
-    }
+fn involves_machine(view: &dyn ClusterView, record: &VolumeRecord, machine: &Machine) -> bool {
+    record.all_copies().any(|copy| is_responsible_for(view, machine, copy, record)) || record.awaits(machine)
+}
 
-    /// Whether the agent of a machine is the one that answers for a copy.
-    fn keeps(&self, machine: &Machine, copy: &KnownCopy, record: &VolumeRecord) -> bool {
-        (copy.machine.host == machine.host || copy.machine.agent_id == machine.agent_id)
-            && self.keeper(&copy.machine, record.role.as_ref()).agent_id == machine.agent_id
-    }
+/// Whether the agent of a machine is the one that answers for a copy.
+fn is_responsible_for(
+    view: &dyn ClusterView,
+    machine: &Machine,
+    copy: &KnownCopy,
+    record: &VolumeRecord,
+) -> bool {
+    (copy.machine.host == machine.host || copy.machine.agent_id == machine.agent_id)
+        && responsible_machine(view, &copy.machine, record.role.as_ref()).agent_id == machine.agent_id
+}
 
-    /// Whether the machine of a copy is still a node, and another one than `reporter`, which may only have got its address.
-    /// That the reporter lacks the copy says nothing then. A node that was set up anew has the name of its earlier agent.
-    fn is_other_node(&self, recorded: &Machine, reporter: &Machine) -> bool {
-        let node = self.nodes().get(&recorded.agent_id);
-        node.is_some_and(|node| node.machine().name != reporter.name)
-    }
+/// Whether the machine of a copy is still a node, and another one than `reporter`, which may only have got its address.
+/// That the reporter lacks the copy says nothing then. A node that was set up anew has the name of its earlier agent.
+fn is_other_node(view: &dyn ClusterView, recorded: &Machine, reporter: &Machine) -> bool {
+    let node = view.nodes().get(&recorded.agent_id);
+    node.is_some_and(|node| node.machine().name != reporter.name)
+}
 
-    /// Whether a transfer changes the copies of a volume on a machine now, and records that later. A removal may wait long for
-    /// its machine, and a new volume on another one needs its stamp meanwhile.
-    fn is_being_switched(&self, name: &str, machine: &Machine) -> bool {
-        self.records().unreadable_hold(name).is_some()
-            || self.transfer_of(name).is_some_and(|transfer| {
-                transfer.phase == Phase::Finishing
-                    && (transfer.purpose != Purpose::RemoveCopy || transfer.to.host == machine.host)
-            })
-    }
+/// Whether a transfer changes the copies of a volume on a machine now, and records that later. A removal may wait long for
+/// its machine, and a new volume on another one needs its stamp meanwhile.
+fn is_being_switched(view: &dyn ClusterView, name: &str, machine: &Machine) -> bool {
+    view.records().unreadable_hold(name).is_some()
+        || transfer_of(view, name).is_some_and(|transfer| {
+            transfer.phase == Phase::Finishing
+                && (transfer.purpose != Purpose::RemoveCopy || transfer.to.host == machine.host)
+        })
+}
 
-    /// Whether the cluster has a place or a copy of a volume in its records.
-    fn knows_volume(&self, name: &str) -> bool {
-        self.records().volumes.get(name).is_some_and(VolumeRecord::knows_copies) || self.home(name).is_some()
-    }
+/// Whether the cluster has a place or a copy of a volume in its records.
+fn knows_volume(view: &dyn ClusterView, name: &str) -> bool {
+    view.records().volumes.get(name).is_some_and(VolumeRecord::knows_copies)
+        || location_of(view, name).is_some()
+}
 
-    fn merge_report(&self, report: &VolumeReport<'_>, draft: &mut RecordsDraft) {
-        let VolumeReport { name, machine, .. } = *report;
-        let record = draft.volume(self.records(), name);
-        let (before, mut has_ended) = (record.clone(), false);
-        let is_kept = |copy: &KnownCopy| {
-            self.keeps(machine, copy, &before) && !self.is_other_node(&copy.machine, machine)
-        };
-        let is_reported = |copy: &KnownCopy| report.found.iter().any(|found| is_copy(copy, found));
-        if let Some(current) =
-            record.current.as_mut().filter(|current| is_kept(current) && !is_reported(current))
-        {
-            let is_new = self.claim(name, machine).expected == Expected::New;
-            if !self.enforces_copies() {
-                // A developer has removed the volume. The next one takes its place.
-                has_ended = current.stamp.take().is_some();
-            } else {
-                current.state =
-                    if is_new || report.is_unmanaged { CopyState::Current } else { CopyState::Missing };
-                (current.is_set_aside, current.contents) = (false, None);
-            }
-        }
-        report.found.iter().for_each(|found| self.merge_copy(record, found, report, &before));
-        record.copies.retain(|copy| {
-            !is_kept(copy)
-                || is_reported(copy)
-                || report.is_unmanaged && copy.stamp.is_some()
-                || self.records().may_still_arrive(name, copy)
-        });
-        // A machine that has joined anew with another address is recognised by the copies that it had.
-        let is_taken_over = |old: &&KnownCopy| {
-            let mut kept = record.all_copies().filter(|copy| copy.machine == *machine);
-            is_reported(old) && kept.any(|copy| copy.id() == old.id())
-        };
-        let former: Vec<&String> =
-            before.all_copies().filter(is_taken_over).map(|old| &old.machine.host).collect();
-        record.awaited.retain(|awaited| awaited.host != machine.host && !former.contains(&&awaited.host));
-        let current = record
-            .current
-            .clone()
-            .filter(|current| current.state == CopyState::Current && is_reported(current));
-        let place = self.state().volumes().get(name);
-        if let Some(Machine { agent_id, host, .. }) = current.map(|current| current.machine)
-            && place.is_some_and(|place| place.agent_id != agent_id)
-        {
-            draft.update.volumes.push(VolumeLocation { name: name.clone(), host, agent_id });
-            // A `volume rm` that the registry has not recorded yet must not be undone.
-            draft.update.placed_volumes.push(name.clone());
-        }
-        if has_ended {
-            self.retain_backups(name, draft);
+fn merge_report(view: &dyn ClusterView, report: &VolumeReport<'_>, draft: &mut RecordsDraft) {
+    let VolumeReport { name, machine, .. } = *report;
+    let record = draft.volume(view.records(), name);
+    let (before, mut has_ended) = (record.clone(), false);
+    let is_kept = |copy: &KnownCopy| {
+        is_responsible_for(view, machine, copy, &before) && !is_other_node(view, &copy.machine, machine)
+    };
+    let is_reported = |copy: &KnownCopy| report.found.iter().any(|found| is_copy(copy, found));
+    if let Some(current) = record.current.as_mut().filter(|current| is_kept(current) && !is_reported(current))
+    {
+        let is_new = claim_for(view, name, machine).expected == Expected::New;
+        if !enforces_copies(view) {
+            // A developer has removed the volume. The next one takes its place.
+            has_ended = current.stamp.take().is_some();
+        } else {
+            current.state =
+                if is_new || report.is_unmanaged { CopyState::Current } else { CopyState::Missing };
+            (current.is_set_aside, current.contents) = (false, None);
         }
     }
+    report.found.iter().for_each(|found| merge_copy(view, record, found, report, &before));
+    record.copies.retain(|copy| {
+        !is_kept(copy)
+            || is_reported(copy)
+            || report.is_unmanaged && copy.stamp.is_some()
+            || view.records().may_still_arrive(name, copy)
+    });
+    // A machine that has joined anew with another address is recognised by the copies that it had.
+    let is_taken_over = |old: &&KnownCopy| {
+        let mut kept = record.all_copies().filter(|copy| copy.machine == *machine);
+        is_reported(old) && kept.any(|copy| copy.id() == old.id())
+    };
+    let former: Vec<&String> =
+        before.all_copies().filter(is_taken_over).map(|old| &old.machine.host).collect();
+    record.awaited.retain(|awaited| awaited.host != machine.host && !former.contains(&&awaited.host));
+    let current =
+        record.current.clone().filter(|current| current.state == CopyState::Current && is_reported(current));
+    let place = view.state().volumes().get(name);
+    if let Some(Machine { agent_id, host, .. }) = current.map(|current| current.machine)
+        && place.is_some_and(|place| place.agent_id != agent_id)
+    {
+        draft.update.volumes.push(VolumeLocation { name: name.clone(), host, agent_id });
+        // A `volume rm` that the registry has not recorded yet must not be undone.
+        draft.update.placed_volumes.push(name.clone());
+    }
+    if has_ended {
+        retain_backups(view, name, draft);
+    }
+}
 
-    fn merge_copy(
-        &self,
-        record: &mut VolumeRecord,
-        found: &ReportedCopy,
-        report: &VolumeReport<'_>,
-        before: &VolumeRecord,
-    ) {
-        let (&VolumeReport { name, machine, now, .. }, metadata) = (report, &found.metadata);
-        let mut incoming = self.transfer_of(name).into_iter().flat_map(|transfer| &transfer.volumes);
-        let is_destroyed = !found.is_set_aside
-            && metadata.role.is_some()
-            && (record.current.is_none() || self.is_released_on(name, &machine.agent_id));
-        let is_known = record.all_copies().any(|copy| is_copy(copy, found));
-        if !is_known
-            && (is_destroyed || incoming.any(|volume| volume.stamp.as_ref() == Some(&metadata.stamp)))
-        {
-            return;
-        }
-        let awaits_stamp = |copy: &KnownCopy| {
-            copy.stamp.is_none() && !found.is_set_aside && self.keeps(machine, copy, before)
-        };
-        // A removed copy has returned with its machine. It is listed again, and stays an old one.
-        let is_forgotten = record.forgotten.extract_if(.., |id| *id == metadata.stamp.id).count() > 0;
-        let may_be_current = !metadata.is_outdated
-            && !is_forgotten
-            && !record.copies.iter().any(|copy| copy.state.is_old() && is_copy(copy, found));
-        let is_first = may_be_current && record.current.as_ref().is_some_and(awaits_stamp);
-        if is_first {
-            // Another node on the same engine may have reported it first.
-            record.copies.retain(|copy| !is_copy(copy, found));
-        }
-        let state =
-            if is_forgotten { CopyState::Replaced } else { self.state_of_unknown(record, found, machine) };
-        let known = match record.current.as_mut().filter(|current| is_first || is_copy(current, found)) {
-            Some(current) => current,
-            None => {
-                let at = record.copies.iter().position(|copy| is_copy(copy, found));
-                let at = at.or_else(|| record.copies.iter().position(awaits_stamp)).unwrap_or_else(|| {
-                    record.copies.push(KnownCopy {
-                        machine: machine.clone(),
-                        state,
-                        since: Some(Time(now)),
-                        ..KnownCopy::default()
-                    });
-                    record.copies.len() - 1
+fn merge_copy(
+    view: &dyn ClusterView,
+    record: &mut VolumeRecord,
+    found: &ReportedCopy,
+    report: &VolumeReport<'_>,
+    before: &VolumeRecord,
+) {
+    let (&VolumeReport { name, machine, now, .. }, metadata) = (report, &found.metadata);
+    let mut incoming = transfer_of(view, name).into_iter().flat_map(|transfer| &transfer.volumes);
+    let is_destroyed = !found.is_set_aside
+        && metadata.role.is_some()
+        && (record.current.is_none() || is_released_on(view, name, &machine.agent_id));
+    let is_known = record.all_copies().any(|copy| is_copy(copy, found));
+    if !is_known && (is_destroyed || incoming.any(|volume| volume.stamp.as_ref() == Some(&metadata.stamp))) {
+        return;
+    }
+    let awaits_stamp = |copy: &KnownCopy| {
+        copy.stamp.is_none() && !found.is_set_aside && is_responsible_for(view, machine, copy, before)
+    };
+    // A removed copy has returned with its machine. It is listed again, and stays an old one.
+    let is_forgotten = record.forgotten.extract_if(.., |id| *id == metadata.stamp.id).count() > 0;
+    let may_be_current = !metadata.is_outdated
+        && !is_forgotten
+        && !record.copies.iter().any(|copy| copy.state.is_old() && is_copy(copy, found));
+    let is_first = may_be_current && record.current.as_ref().is_some_and(awaits_stamp);
+    if is_first {
+        // Another node on the same engine may have reported it first.
+        record.copies.retain(|copy| !is_copy(copy, found));
+    }
+    let state =
+        if is_forgotten { CopyState::Replaced } else { state_of_unknown(view, record, found, machine) };
+    let known = match record.current.as_mut().filter(|current| is_first || is_copy(current, found)) {
+        Some(current) => current,
+        None => {
+            let at = record.copies.iter().position(|copy| is_copy(copy, found));
+            let at = at.or_else(|| record.copies.iter().position(awaits_stamp)).unwrap_or_else(|| {
+                record.copies.push(KnownCopy {
+                    machine: machine.clone(),
+                    state,
+                    since: Some(Time(now)),
+                    ..KnownCopy::default()
                 });
-                &mut record.copies[at]
-            }
-        };
-        // A machine may come back with another address.
-        let has_left = metadata.role.is_none() && self.nodes().has_left(&self.keeper(&known.machine, None));
-        if !has_left && !self.keeps(machine, known, before) {
-            return;
+                record.copies.len() - 1
+            });
+            &mut record.copies[at]
         }
-        known.state = match known.state {
-            state if state.is_current() && metadata.is_outdated => CopyState::Outdated,
-            state if state.is_current() && found.is_set_aside => CopyState::Missing,
-            state if state.is_current() => CopyState::Current,
-            CopyState::Moved if metadata.is_modified => CopyState::Diverged,
-            state => state,
-        };
-        if known.state == CopyState::Diverged {
-            known.since.get_or_insert(Time(now));
-        }
-        (known.machine, known.stamp) = (machine.clone(), Some(metadata.stamp.clone()));
-        (known.is_set_aside, known.contents) = (found.is_set_aside, metadata.contents);
+    };
+    // A machine may come back with another address.
+    let has_left =
+        metadata.role.is_none() && view.nodes().has_left(&responsible_machine(view, &known.machine, None));
+    if !has_left && !is_responsible_for(view, machine, known, before) {
+        return;
     }
+    known.state = match known.state {
+        state if state.is_current() && metadata.is_outdated => CopyState::Outdated,
+        state if state.is_current() && found.is_set_aside => CopyState::Missing,
+        state if state.is_current() => CopyState::Current,
+        CopyState::Moved if metadata.is_modified => CopyState::Diverged,
+        state => state,
+    };
+    if known.state == CopyState::Diverged {
+        known.since.get_or_insert(Time(now));
+    }
+    (known.machine, known.stamp) = (machine.clone(), Some(metadata.stamp.clone()));
+    (known.is_set_aside, known.contents) = (found.is_set_aside, metadata.contents);
+}
 
-    /// What a copy is that the cluster has no record of.
-    fn state_of_unknown(&self, record: &VolumeRecord, found: &ReportedCopy, machine: &Machine) -> CopyState {
-        let (stamp, is_live) = (&found.metadata.stamp, found.metadata.is_used && !found.metadata.is_outdated);
-        let current = record.current.as_ref();
-        let may_be_newer = current
-            .and_then(|current| current.stamp.as_ref())
-            .is_none_or(|own| stamp.generation >= own.generation || stamp.identity != own.identity);
-        // No launch can succeed on it, and the service must not start on an empty volume instead.
-        let blocks_launch = !found.is_set_aside
-            && current.is_some_and(|current| current.stamp.is_none() && self.keeps(machine, current, record));
-        match () {
-            () if !self.enforces_copies() => CopyState::Replaced,
-            () if may_be_newer && (is_live || record.awaits(machine)) || blocks_launch => {
-                CopyState::Competing
-            }
-            () if is_live => CopyState::Diverged,
-            () => CopyState::Replaced,
-        }
+/// What a copy is that the cluster has no record of.
+fn state_of_unknown(
+    view: &dyn ClusterView,
+    record: &VolumeRecord,
+    found: &ReportedCopy,
+    machine: &Machine,
+) -> CopyState {
+    let (stamp, is_live) = (&found.metadata.stamp, found.metadata.is_used && !found.metadata.is_outdated);
+    let current = record.current.as_ref();
+    let may_be_newer = current
+        .and_then(|current| current.stamp.as_ref())
+        .is_none_or(|own| stamp.generation >= own.generation || stamp.identity != own.identity);
+    // No launch can succeed on it, and the service must not start on an empty volume instead.
+    let blocks_launch = !found.is_set_aside
+        && current.is_some_and(|current| {
+            current.stamp.is_none() && is_responsible_for(view, machine, current, record)
+        });
+    match () {
+        () if !enforces_copies(view) => CopyState::Replaced,
+        () if may_be_newer && (is_live || record.awaits(machine)) || blocks_launch => CopyState::Competing,
+        () if is_live => CopyState::Diverged,
+        () => CopyState::Replaced,
     }
 }
 

@@ -12,9 +12,22 @@ use mesita_api::transfers::{
 use mesita_api::volume_record::Schedule;
 use mesita_base::time::{Timestamp, rough_duration};
 
+use super::backups::{all_backups, find_backup};
+use super::contention::{check_no_slow_upload, idle_group, replaceable_group};
+use super::copies::{copy_problem, is_released_on, loss_advice, snapshot_wait};
+use super::copy_plan::{old_copy_group, plan_choice, plan_removal};
+use super::declared_backups::backup_obstacle;
+use super::holds::reservation_of;
+use super::machines::{agent_named, machine_loads};
 use super::records::RecordsDraft;
-use super::volume_groups::VolumeGroup;
-use crate::{AgentAvailability, KnownAgent, View};
+use super::replica_restores::peer_warning;
+use super::transfer_updates::keep_current_copies;
+use super::verification::{check_containers, plan_verification};
+use super::volume_groups::{
+    VolumeGroup, host_path_problem, is_abandoned_volume, narrow_group, other_volumes, place_group,
+    place_group_among,
+};
+use crate::{AgentAvailability, ClusterView, KnownAgent, PlacementView, VolumesView};
 
 /// Number of ended transfers whose records stay.
 const MAX_ENDED_TRANSFERS: usize = 50;
@@ -43,435 +56,430 @@ pub(super) fn refused<T>(problem: String) -> Result<T, MarathonError> {
     Err(MarathonError::BadRequest(problem))
 }
 
-impl View {
-    /// The record of the transfer that a client wants.
-    pub(super) fn plan_transfer(
-        &self,
-        request: &TransferRequest,
-        now: Timestamp,
-    ) -> Result<Transfer, MarathonError> {
-        match request {
-            TransferRequest::Move { volume, to, leaves_host_paths } => {
-                self.plan_move(volume, to, *leaves_host_paths, now)
-            }
-            TransferRequest::Backup { volume, store, hooks, copy, pauses } => {
-                let group = match copy {
-                    Some(copy) => self.old_copy_group(volume, copy)?,
-                    None => self.free_group(volume, false)?,
-                };
-                let record = self.records().volume(volume);
-                if record.backups.len() >= MAX_BACKUPS {
-                    return refused(format!(
-                        "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
-                    ));
-                }
-                let first = record.schedules.first().filter(|_| store.is_none());
-                let obstacle = first
-                    .and_then(|first| first.declared.as_ref())
-                    .and_then(|declared| self.backup_obstacle(&declared.policy));
-                obstacle.map_or(Ok(()), refused)?;
-                let method = match (copy, hooks, pauses) {
-                    (Some(_), ..) => BackupMethod::default(),
-                    (None, None, false) => first.map(BackupMethod::of).unwrap_or_default(),
-                    _ => BackupMethod { hooks: hooks.clone(), pauses: hooks.is_none(), dump: None },
-                };
-                let store = store.as_ref().or_else(|| first.map(|first| &first.schedule.store));
-                self.plan_backup(group, store, method, None, now)
-            }
-            TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
-                let group = self.replaceable_group(volume)?;
-                let file = self.archive_to_restore(volume, *backup, file.as_ref())?;
-                let origin = self.check_origin(&file, std::slice::from_ref(volume), *refuses_other_volume)?;
-                let group = self.narrowed(group, |one| !only && !file.is_dump() || one.name == *volume);
-                let mut transfer =
-                    self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)?;
-                transfer.warnings.splice(..0, origin);
-                transfer.warnings.extend(self.peer_warning(volume));
-                Ok(transfer)
-            }
-            TransferRequest::Verify { volume, backup, command } => {
-                self.plan_verification(volume, *backup, command.as_ref(), now)
-            }
-            TransferRequest::UseCopy { volume, copy, only } => {
-                let mut transfer = self.plan_choice(volume, copy, *only, now)?;
-                if transfer.phase.is_open() {
-                    transfer.warnings.extend(self.peer_warning(volume));
-                }
-                Ok(transfer)
-            }
-            TransferRequest::RemoveCopy { volume, node } => self.plan_removal(volume, node, now),
+/// The record of the transfer that a client wants.
+pub(super) fn plan_transfer(
+    view: &dyn VolumesView,
+    request: &TransferRequest,
+    now: Timestamp,
+) -> Result<Transfer, MarathonError> {
+    match request {
+        TransferRequest::Move { volume, to, leaves_host_paths } => {
+            plan_move(view, volume, to, *leaves_host_paths, now)
         }
-    }
-
-    fn plan_move(
-        &self,
-        volume: &str,
-        to: &str,
-        leaves_host_paths: bool,
-        now: Timestamp,
-    ) -> Result<Transfer, MarathonError> {
-        let group = self.free_group(volume, true)?;
-        let problem = self.host_path_problem(&group.services).filter(|_| !leaves_host_paths);
-        if let Some(problem) =
-            problem.or_else(|| group.volumes.iter().find_map(|one| self.undecided(&one.name)))
-        {
-            return refused(problem);
-        }
-        if group.volumes.iter().any(|volume| self.is_outdated(volume)) {
-            return refused(format!(
-                "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
-            ));
-        }
-        let (from, to) = (self.readable_machine(&group)?, self.agent_named(to)?);
-        self.check_target(&group, to)?;
-        Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))
-    }
-
-    /// Why the operator must first choose among the copies of a volume.
-    pub(super) fn undecided(&self, name: &str) -> Option<String> {
-        self.copy_hold(name)
-            .map(|problem| format!("{problem}; `mesita volume copies {name}` lists the copies"))
-    }
-
-    /// Why the machine of a volume has nothing that a backup could read.
-    pub(super) fn unreadable(&self, name: &str) -> Option<String> {
-        let record = self.records().volumes.get(name)?;
-        match record.current.as_ref().map(|current| current.state) {
-            Some(CopyState::Missing | CopyState::Outdated) => self.undecided(name),
-            None if self.has_copy_records() && !record.copies.is_empty() => {
-                Some(format!("{name} has only old copies; `--copy` names one of them"))
-            }
-            _ => None,
-        }
-    }
-
-    /// The archive that a request names: a file, a backup with a number, or the last backup of a volume.
-    pub(super) fn archive_to_restore(
-        &self,
-        volume: &str,
-        backup: Option<u64>,
-        file: Option<&BackupFile>,
-    ) -> Result<BackupFile, MarathonError> {
-        match file {
-            Some(file) if !is_file_name(&file.name) => {
-                refused(format!("{:?} is not the name of a file", file.name))
-            }
-            Some(file) => Ok(file.clone()),
-            None => Ok(self.find_backup(volume, backup)?.file.clone()),
-        }
-    }
-
-    /// The record of the backup with this archive.
-    pub(super) fn known_backup(&self, file: &BackupFile) -> Option<&Backup> {
-        self.backups()
-            .into_iter()
-            .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store))
-    }
-
-    /// Refuses an archive that was made of none of these volumes, or returns a warning about that.
-    pub(super) fn check_origin(
-        &self,
-        file: &BackupFile,
-        volumes: &[String],
-        refuses_other_volume: bool,
-    ) -> Result<Option<String>, MarathonError> {
-        let Some(backup) = self.known_backup(file) else { return Ok(None) };
-        let problems: Option<Vec<String>> =
-            volumes.iter().map(|name| other_volume_problem(name, &backup.volumes)).collect();
-        match problems.and_then(|all| all.into_iter().next()) {
-            Some(problem) if refuses_other_volume => refused(format!("{problem}; {OTHER_VOLUME_REMEDY}")),
-            problem => Ok(problem),
-        }
-    }
-
-    pub(super) fn plan_restore(
-        &self,
-        group: VolumeGroup,
-        file: BackupFile,
-        to: Option<&str>,
-        refuses_other_volume: bool,
-        now: Timestamp,
-    ) -> Result<Transfer, MarathonError> {
-        let (to, mut warnings) = (self.replacement_target(&group, to)?, Vec::new());
-        if let Some(backup) = self.known_backup(&file) {
-            let is_lost = group.machine.as_ref().is_some_and(|from| !self.is_reachable(&from.agent_id));
-            let (number, age) = (backup.number, rough_duration(now.since(backup.time.0)));
-            warnings.extend(
-                is_lost.then(|| format!("the backup {number} is {age} old, and lacks all later writes")),
-            );
-        }
-        if file.is_dump() && group.services.is_empty() {
-            warnings.push(
-                "no service has the volume, so the dump may be loaded with the settings and passwords of its time; deploy first"
-                    .to_owned(),
-            );
-        }
-        let store = match file.store {
-            BackupStore::Node { node, directory, .. } if node.is_empty() => {
-                BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
-            }
-            store => store,
-        };
-        let file = BackupFile { store: self.usable_store(&store)?, name: file.name };
-        let mut transfer =
-            self.new_replacement(Purpose::Restore { file, refuses_other_volume }, group, to, now);
-        transfer.warnings.splice(..0, warnings);
-        Ok(transfer)
-    }
-
-    /// The warnings about the machines that a restored cluster awaits for the volumes of a group.
-    pub(super) fn snapshot_waits(&self, group: &VolumeGroup) -> Vec<String> {
-        group.volumes.iter().filter_map(|volume| self.snapshot_wait(&volume.name)).collect()
-    }
-
-    /// The transfer that gives the services of a group other data, with the warnings about that.
-    pub(super) fn new_replacement(
-        &self,
-        purpose: Purpose,
-        group: VolumeGroup,
-        to: Machine,
-        now: Timestamp,
-    ) -> Transfer {
-        let from = group.machine.clone().unwrap_or_else(|| to.clone());
-        let (is_source_lost, mut warnings) = (!self.is_reachable(&from.agent_id), Vec::new());
-        if is_source_lost {
-            warnings.push(format!(
-                "{} does not answer. If it is only cut off, its services still take writes, which stay in a diverged copy there",
-                from.name
-            ));
-        }
-        warnings.extend(self.snapshot_waits(&group));
-        for id in &group.services {
-            let left = self.other_volumes(id, &group.volumes).find(|(_, machine)| machine.host != to.host);
-            warnings.extend(left.map(|(name, machine)| {
-                format!(
-                    "{id} also needs {name}, which is on {}; it starts when that volume is on {}, too",
-                    machine.name, to.name
-                )
-            }));
-        }
-        Transfer { warnings, is_source_lost, ..self.new_transfer(purpose, group, from, to, now) }
-    }
-
-    /// Plans the backup of a group. Without a store, it goes to the machine of the data.
-    pub(super) fn plan_backup(
-        &self,
-        mut group: VolumeGroup,
-        store: Option<&BackupStore>,
-        BackupMethod { hooks, pauses, dump }: BackupMethod,
-        schedule: Option<u32>,
-        now: Timestamp,
-    ) -> Result<Transfer, MarathonError> {
-        if dump.is_some() {
-            group.volumes.truncate(1);
-            self.check_containers(&group, "a dump")?;
-        } else if pauses {
-            self.check_containers(&group, "a pause")?;
-        }
-        let machine = self.readable_machine(&group)?;
-        let mut current = group.volumes.iter().filter(|volume| !volume.is_old_copy);
-        if let Some(problem) = current.find_map(|volume| self.unreadable(&volume.name)) {
-            return refused(problem);
-        }
-        let volume = group.volumes.first().map_or("", |volume| &volume.name);
-        let own = BackupStore::Node {
-            node: machine.name.clone(),
-            agent_id: machine.agent_id.clone(),
-            directory: None,
-        };
-        let store = self.usable_store(store.unwrap_or(&own))?;
-        self.check_no_slow_upload(volume, &store)?;
-        let plain = volume
-            .chars()
-            .take(MAX_NAME_CHARACTERS)
-            .map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' });
-        let time: String = now
-            .rfc3339_millis()
-            .chars()
-            .take_while(|letter| *letter != '.')
-            .filter(char::is_ascii_alphanumeric)
-            .collect();
-        // Clients fetch their files from the node of the volume, and expect plain ones.
-        let is_encrypted = self.state().secrets().get(RECIPIENTS_SECRET).is_some()
-            && (schedule.is_some() || dump.is_some() || !store.is_same(&own));
-        if is_encrypted && !self.has_copy_records() {
-            return Err(MarathonError::NotImplemented(
-                "upgrade all masters for encrypted backups".to_owned(),
-            ));
-        }
-        let suffix = if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
-        let kind = if dump.is_some() { DUMP_SUFFIX } else { "" };
-        let name = format!(
-            "{}-{time}Z-{}{kind}.tar{suffix}",
-            plain.collect::<String>(),
-            self.records().next_transfer_number()
-        );
-        let purpose = Purpose::Backup {
-            file: BackupFile { store, name },
-            hooks,
-            is_scheduled: schedule.is_some(),
-            schedule,
-            pauses,
-            dump,
-        };
-        Ok(self.new_transfer(purpose, group, machine.clone(), machine, now))
-    }
-
-    pub(super) fn new_transfer(
-        &self,
-        purpose: Purpose,
-        group: VolumeGroup,
-        from: Machine,
-        to: Machine,
-        now: Timestamp,
-    ) -> Transfer {
-        Transfer {
-            number: self.records().next_transfer_number(),
-            purpose,
-            volumes: group.volumes,
-            services: group.services,
-            from,
-            to,
-            phase: Phase::Copying,
-            epoch: self.records().next_epoch(now),
-            interruptions: 0,
-            started: Time(now),
-            stopped: None,
-            released: None,
-            ended: None,
-            bytes: None,
-            problem: None,
-            progress: None,
-            warnings: Vec::new(),
-            is_source_lost: false,
-        }
-    }
-
-    /// The update that begins a transfer, and forgets the oldest ones.
-    pub(super) fn begin_transfer(&self, transfer: &Transfer) -> RecordsDraft {
-        let (mut draft, records) = (RecordsDraft::new(self.state()), self.records());
-        draft.put_transfer(transfer);
-        if transfer.phase == Phase::Done {
-            self.keep_current_copies(transfer, &mut draft);
-        }
-        let awaited = records.migration.as_ref().and_then(|migration| migration.transfer);
-        let ended = records
-            .transfers
-            .values()
-            .rev()
-            .filter(|one| !one.phase.is_open() && Some(one.number) != awaited);
-        ended.skip(MAX_ENDED_TRANSFERS).for_each(|one| draft.remove_transfer(one.number));
-        draft
-    }
-
-    /// The machine with the data of a group, if it answers.
-    pub(super) fn readable_machine(&self, group: &VolumeGroup) -> Result<Machine, MarathonError> {
-        let name = group.volumes.first().map_or("", |volume| &volume.name);
-        match &group.machine {
-            Some(machine) if self.is_reachable(&machine.agent_id) => Ok(machine.clone()),
-            Some(machine) => refused(format!(
-                "{name} is on {}, which is down; start it. If it is lost, {}",
-                machine.name,
-                self.loss_advice(name)
-            )),
-            None => refused(format!("{name} has no data yet, because no instance has used it")),
-        }
-    }
-
-    /// Checks that the services of a group could go on with their data on an agent.
-    fn check_target(&self, group: &VolumeGroup, agent: &KnownAgent) -> Result<(), MarathonError> {
-        let (name, to) = (group.volumes.first().map_or("", |volume| &volume.name), agent.machine());
-        let has_engine_volume = group.volumes.iter().any(|volume| volume.role.is_none());
-        if group
-            .machine
-            .as_ref()
-            .is_some_and(|from| from.agent_id == to.agent_id || has_engine_volume && from.host == to.host)
-        {
-            return refused(format!("{name} is on {} already", to.name));
-        }
-        if !agent.is_reachable {
-            return refused(format!("{} is down; start it, or choose another node", to.name));
-        }
-        if agent.availability != AgentAvailability::Active {
-            return refused(format!(
-                "{0} takes no tasks; `mesita cluster reactivate {0}` changes that",
-                to.name
-            ));
-        }
-        // The agent would remove the new data together with the old.
-        if group.volumes.iter().any(|volume| self.is_released_on(&volume.name, &to.agent_id)) {
-            return Err(MarathonError::Exists(format!(
-                "{} still removes an old copy of {name}; try again in two minutes",
-                to.name
-            )));
-        }
-        self.place_group(group, agent, &mut self.loads())
-            .or_else(|problem| refused(format!("{name} cannot go to {}, because {problem}", to.name)))
-    }
-
-    /// The machine on which a group gets other data.
-    pub(super) fn replacement_target(
-        &self,
-        group: &VolumeGroup,
-        typed: Option<&str>,
-    ) -> Result<Machine, MarathonError> {
-        let home = group.machine.as_ref().filter(|machine| self.is_reachable(&machine.agent_id));
-        // An earlier restore may have brought another volume of these services to a new machine.
-        let mut others = group.services.iter().flat_map(|id| self.other_volumes(id, &group.volumes));
-        let joined = others.find(|(_, machine)| home.is_none() && self.is_reachable(&machine.agent_id));
-        let agent =
-            match (typed.or_else(|| joined.as_ref().map(|(_, machine)| machine.agent_id.as_str())), home) {
-                (None, Some(home)) => return Ok(home.clone()),
-                (Some(typed), _) => self.agent_named(typed)?,
-                (None, None) => {
-                    let agents: Vec<&KnownAgent> = self.nodes().active().collect();
-                    match self.place_group_among(group, &agents, &mut self.loads()) {
-                        Ok(machine) => self.agent_named(&machine.agent_id)?,
-                        Err(problem) => return refused(format!("no node can take the data: {problem}")),
-                    }
-                }
+        TransferRequest::Backup { volume, store, hooks, copy, pauses } => {
+            let group = match copy {
+                Some(copy) => old_copy_group(view, volume, copy)?,
+                None => idle_group(view, volume, false)?,
             };
-        if home.is_none_or(|home| home.agent_id != agent.id()) {
-            self.check_target(group, agent)?;
-            let reserved = group.volumes.iter().filter_map(|volume| self.reservation_of(&volume.name));
-            let mut all = reserved
-                .flat_map(|reservation| &reservation.local_volumes.volumes)
-                .map(|one| &one.persistence_id);
-            if let Some(left) = all.find(|name| group.volumes.iter().all(|volume| volume.name != **name)) {
+            let record = view.records().volume(volume);
+            if record.backups.len() >= MAX_BACKUPS {
                 return refused(format!(
-                    "{left} would stay behind, and the persistent volumes of an instance cannot part"
+                    "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
                 ));
             }
+            let first = record.schedules.first().filter(|_| store.is_none());
+            let obstacle = first
+                .and_then(|first| first.declared.as_ref())
+                .and_then(|declared| backup_obstacle(view, &declared.policy));
+            obstacle.map_or(Ok(()), refused)?;
+            let method = match (copy, hooks, pauses) {
+                (Some(_), ..) => BackupMethod::default(),
+                (None, None, false) => first.map(BackupMethod::of).unwrap_or_default(),
+                _ => BackupMethod { hooks: hooks.clone(), pauses: hooks.is_none(), dump: None },
+            };
+            let store = store.as_ref().or_else(|| first.map(|first| &first.schedule.store));
+            plan_backup(view, group, store, method, None, now)
         }
-        Ok(agent.machine())
+        TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
+            let group = replaceable_group(view, volume)?;
+            let file = archive_to_restore(view, volume, *backup, file.as_ref())?;
+            let origin = check_origin(view, &file, std::slice::from_ref(volume), *refuses_other_volume)?;
+            let group = narrow_group(view, group, |one| !only && !file.is_dump() || one.name == *volume);
+            let mut transfer = plan_restore(view, group, file, to.as_deref(), *refuses_other_volume, now)?;
+            transfer.warnings.splice(..0, origin);
+            transfer.warnings.extend(peer_warning(view, volume));
+            Ok(transfer)
+        }
+        TransferRequest::Verify { volume, backup, command } => {
+            plan_verification(view, volume, *backup, command.as_ref(), now)
+        }
+        TransferRequest::UseCopy { volume, copy, only } => {
+            let mut transfer = plan_choice(view, volume, copy, *only, now)?;
+            if transfer.phase.is_open() {
+                transfer.warnings.extend(peer_warning(view, volume));
+            }
+            Ok(transfer)
+        }
+        TransferRequest::RemoveCopy { volume, node } => plan_removal(view, volume, node, now),
     }
+}
 
-    /// Checks a store, and fills in its agent.
-    pub(super) fn checked_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
-        store.problem().map_or(Ok(()), refused)?;
-        match store {
-            BackupStore::Node { node, agent_id, directory } => {
-                let recorded = self.nodes().get(agent_id).filter(|agent| agent.is_reachable);
-                let Machine { name, agent_id, .. } =
-                    recorded.map_or_else(|| self.agent_named(node), Ok)?.machine();
-                Ok(BackupStore::Node { node: name, agent_id, directory: directory.clone() })
+fn plan_move(
+    view: &dyn VolumesView,
+    volume: &str,
+    to: &str,
+    leaves_host_paths: bool,
+    now: Timestamp,
+) -> Result<Transfer, MarathonError> {
+    let group = idle_group(view, volume, true)?;
+    let problem = host_path_problem(view, &group.services).filter(|_| !leaves_host_paths);
+    if let Some(problem) =
+        problem.or_else(|| group.volumes.iter().find_map(|one| choice_problem(view, &one.name)))
+    {
+        return refused(problem);
+    }
+    if group.volumes.iter().any(|volume| is_abandoned_volume(view, volume)) {
+        return refused(format!(
+            "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
+        ));
+    }
+    let (from, to) = (readable_machine(view, &group)?, agent_named(view, to)?);
+    check_target(view, &group, to)?;
+    Ok(new_transfer(view, Purpose::Move, group, from, to.machine(), now))
+}
+
+/// Why the operator must first choose among the copies of a volume.
+pub(super) fn choice_problem(view: &dyn ClusterView, name: &str) -> Option<String> {
+    copy_problem(view, name)
+        .map(|problem| format!("{problem}; `mesita volume copies {name}` lists the copies"))
+}
+
+/// Why the machine of a volume has nothing that a backup could read.
+pub(super) fn backup_source_problem(view: &dyn ClusterView, name: &str) -> Option<String> {
+    let record = view.records().volumes.get(name)?;
+    match record.current.as_ref().map(|current| current.state) {
+        Some(CopyState::Missing | CopyState::Outdated) => choice_problem(view, name),
+        None if view.has_copy_records() && !record.copies.is_empty() => {
+            Some(format!("{name} has only old copies; `--copy` names one of them"))
+        }
+        _ => None,
+    }
+}
+
+/// The archive that a request names: a file, a backup with a number, or the last backup of a volume.
+pub(super) fn archive_to_restore(
+    view: &dyn ClusterView,
+    volume: &str,
+    backup: Option<u64>,
+    file: Option<&BackupFile>,
+) -> Result<BackupFile, MarathonError> {
+    match file {
+        Some(file) if !is_file_name(&file.name) => {
+            refused(format!("{:?} is not the name of a file", file.name))
+        }
+        Some(file) => Ok(file.clone()),
+        None => Ok(find_backup(view, volume, backup)?.file.clone()),
+    }
+}
+
+/// The record of the backup with this archive.
+pub(super) fn known_backup<'a>(view: &'a dyn ClusterView, file: &BackupFile) -> Option<&'a Backup> {
+    all_backups(view)
+        .into_iter()
+        .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store))
+}
+
+/// Refuses an archive that was made of none of these volumes, or returns a warning about that.
+pub(super) fn check_origin(
+    view: &dyn ClusterView,
+    file: &BackupFile,
+    volumes: &[String],
+    refuses_other_volume: bool,
+) -> Result<Option<String>, MarathonError> {
+    let Some(backup) = known_backup(view, file) else { return Ok(None) };
+    let problems: Option<Vec<String>> =
+        volumes.iter().map(|name| other_volume_problem(name, &backup.volumes)).collect();
+    match problems.and_then(|all| all.into_iter().next()) {
+        Some(problem) if refuses_other_volume => refused(format!("{problem}; {OTHER_VOLUME_REMEDY}")),
+        problem => Ok(problem),
+    }
+}
+
+pub(super) fn plan_restore(
+    view: &dyn PlacementView,
+    group: VolumeGroup,
+    file: BackupFile,
+    to: Option<&str>,
+    refuses_other_volume: bool,
+    now: Timestamp,
+) -> Result<Transfer, MarathonError> {
+    let (to, mut warnings) = (replacement_target(view, &group, to)?, Vec::new());
+    if let Some(backup) = known_backup(view, &file) {
+        let is_lost = group.machine.as_ref().is_some_and(|from| !view.is_reachable(&from.agent_id));
+        let (number, age) = (backup.number, rough_duration(now.since(backup.time.0)));
+        warnings
+            .extend(is_lost.then(|| format!("the backup {number} is {age} old, and lacks all later writes")));
+    }
+    if file.is_dump() && group.services.is_empty() {
+        warnings.push(
+            "no service has the volume, so the dump may be loaded with the settings and passwords of its time; deploy first"
+                .to_owned(),
+        );
+    }
+    let store = match file.store {
+        BackupStore::Node { node, directory, .. } if node.is_empty() => {
+            BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
+        }
+        store => store,
+    };
+    let file = BackupFile { store: usable_store(view, &store)?, name: file.name };
+    let mut transfer = new_replacement(view, Purpose::Restore { file, refuses_other_volume }, group, to, now);
+    transfer.warnings.splice(..0, warnings);
+    Ok(transfer)
+}
+
+/// The warnings about the machines that a restored cluster awaits for the volumes of a group.
+pub(super) fn snapshot_waits(view: &dyn ClusterView, group: &VolumeGroup) -> Vec<String> {
+    group.volumes.iter().filter_map(|volume| snapshot_wait(view, &volume.name)).collect()
+}
+
+/// The transfer that gives the services of a group other data, with the warnings about that.
+pub(super) fn new_replacement(
+    view: &dyn ClusterView,
+    purpose: Purpose,
+    group: VolumeGroup,
+    to: Machine,
+    now: Timestamp,
+) -> Transfer {
+    let from = group.machine.clone().unwrap_or_else(|| to.clone());
+    let (is_source_lost, mut warnings) = (!view.is_reachable(&from.agent_id), Vec::new());
+    if is_source_lost {
+        warnings.push(format!(
+            "{} does not answer. If it is only cut off, its services still take writes, which stay in a diverged copy there",
+            from.name
+        ));
+    }
+    warnings.extend(snapshot_waits(view, &group));
+    for id in &group.services {
+        let left = other_volumes(view, id, &group.volumes).find(|(_, machine)| machine.host != to.host);
+        warnings.extend(left.map(|(name, machine)| {
+            format!(
+                "{id} also needs {name}, which is on {}; it starts when that volume is on {}, too",
+                machine.name, to.name
+            )
+        }));
+    }
+    Transfer { warnings, is_source_lost, ..new_transfer(view, purpose, group, from, to, now) }
+}
+
+/// Plans the backup of a group. Without a store, it goes to the machine of the data.
+pub(super) fn plan_backup(
+    view: &dyn ClusterView,
+    mut group: VolumeGroup,
+    store: Option<&BackupStore>,
+    BackupMethod { hooks, pauses, dump }: BackupMethod,
+    schedule: Option<u32>,
+    now: Timestamp,
+) -> Result<Transfer, MarathonError> {
+    if dump.is_some() {
+        group.volumes.truncate(1);
+        check_containers(view, &group, "a dump")?;
+    } else if pauses {
+        check_containers(view, &group, "a pause")?;
+    }
+    let machine = readable_machine(view, &group)?;
+    let mut current = group.volumes.iter().filter(|volume| !volume.is_old_copy);
+    if let Some(problem) = current.find_map(|volume| backup_source_problem(view, &volume.name)) {
+        return refused(problem);
+    }
+    let volume = group.volumes.first().map_or("", |volume| &volume.name);
+    let own =
+        BackupStore::Node { node: machine.name.clone(), agent_id: machine.agent_id.clone(), directory: None };
+    let store = usable_store(view, store.unwrap_or(&own))?;
+    check_no_slow_upload(view, volume, &store)?;
+    let plain = volume
+        .chars()
+        .take(MAX_NAME_CHARACTERS)
+        .map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' });
+    let time: String = now
+        .rfc3339_millis()
+        .chars()
+        .take_while(|letter| *letter != '.')
+        .filter(char::is_ascii_alphanumeric)
+        .collect();
+    // Clients fetch their files from the node of the volume, and expect plain ones.
+    let is_encrypted = view.state().secrets().get(RECIPIENTS_SECRET).is_some()
+        && (schedule.is_some() || dump.is_some() || !store.is_same(&own));
+    if is_encrypted && !view.has_copy_records() {
+        return Err(MarathonError::NotImplemented("upgrade all masters for encrypted backups".to_owned()));
+    }
+    let suffix = if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
+    let kind = if dump.is_some() { DUMP_SUFFIX } else { "" };
+    let name = format!(
+        "{}-{time}Z-{}{kind}.tar{suffix}",
+        plain.collect::<String>(),
+        view.records().next_transfer_number()
+    );
+    let purpose = Purpose::Backup {
+        file: BackupFile { store, name },
+        hooks,
+        is_scheduled: schedule.is_some(),
+        schedule,
+        pauses,
+        dump,
+    };
+    Ok(new_transfer(view, purpose, group, machine.clone(), machine, now))
+}
+
+pub(super) fn new_transfer(
+    view: &dyn ClusterView,
+    purpose: Purpose,
+    group: VolumeGroup,
+    from: Machine,
+    to: Machine,
+    now: Timestamp,
+) -> Transfer {
+    Transfer {
+        number: view.records().next_transfer_number(),
+        purpose,
+        volumes: group.volumes,
+        services: group.services,
+        from,
+        to,
+        phase: Phase::Copying,
+        epoch: view.records().next_epoch(now),
+        interruptions: 0,
+        started: Time(now),
+        stopped: None,
+        released: None,
+        ended: None,
+        bytes: None,
+        problem: None,
+        progress: None,
+        warnings: Vec::new(),
+        is_source_lost: false,
+    }
+}
+
+/// The update that begins a transfer, and forgets the oldest ones.
+pub(super) fn begin_transfer(view: &dyn ClusterView, transfer: &Transfer) -> RecordsDraft {
+    let (mut draft, records) = (RecordsDraft::new(view.state()), view.records());
+    draft.put_transfer(transfer);
+    if transfer.phase == Phase::Done {
+        keep_current_copies(view, transfer, &mut draft);
+    }
+    let awaited = records.migration.as_ref().and_then(|migration| migration.transfer);
+    let ended =
+        records.transfers.values().rev().filter(|one| !one.phase.is_open() && Some(one.number) != awaited);
+    ended.skip(MAX_ENDED_TRANSFERS).for_each(|one| draft.remove_transfer(one.number));
+    draft
+}
+
+/// The machine with the data of a group, if it answers.
+pub(super) fn readable_machine(
+    view: &dyn ClusterView,
+    group: &VolumeGroup,
+) -> Result<Machine, MarathonError> {
+    let name = group.volumes.first().map_or("", |volume| &volume.name);
+    match &group.machine {
+        Some(machine) if view.is_reachable(&machine.agent_id) => Ok(machine.clone()),
+        Some(machine) => refused(format!(
+            "{name} is on {}, which is down; start it. If it is lost, {}",
+            machine.name,
+            loss_advice(view, name)
+        )),
+        None => refused(format!("{name} has no data yet, because no instance has used it")),
+    }
+}
+
+/// Checks that the services of a group could go on with their data on an agent.
+fn check_target(
+    view: &dyn PlacementView,
+    group: &VolumeGroup,
+    agent: &KnownAgent,
+) -> Result<(), MarathonError> {
+    let (name, to) = (group.volumes.first().map_or("", |volume| &volume.name), agent.machine());
+    let has_engine_volume = group.volumes.iter().any(|volume| volume.role.is_none());
+    if group
+        .machine
+        .as_ref()
+        .is_some_and(|from| from.agent_id == to.agent_id || has_engine_volume && from.host == to.host)
+    {
+        return refused(format!("{name} is on {} already", to.name));
+    }
+    if !agent.is_reachable {
+        return refused(format!("{} is down; start it, or choose another node", to.name));
+    }
+    if agent.availability != AgentAvailability::Active {
+        return refused(format!("{0} takes no tasks; `mesita cluster reactivate {0}` changes that", to.name));
+    }
+    // The agent would remove the new data together with the old.
+    if group.volumes.iter().any(|volume| is_released_on(view, &volume.name, &to.agent_id)) {
+        return Err(MarathonError::Exists(format!(
+            "{} still removes an old copy of {name}; try again in two minutes",
+            to.name
+        )));
+    }
+    place_group(view, group, agent, &mut machine_loads(view))
+        .or_else(|problem| refused(format!("{name} cannot go to {}, because {problem}", to.name)))
+}
+
+/// The machine on which a group gets other data.
+pub(super) fn replacement_target(
+    view: &dyn PlacementView,
+    group: &VolumeGroup,
+    typed: Option<&str>,
+) -> Result<Machine, MarathonError> {
+    let home = group.machine.as_ref().filter(|machine| view.is_reachable(&machine.agent_id));
+    // An earlier restore may have brought another volume of these services to a new machine.
+    let mut others = group.services.iter().flat_map(|id| other_volumes(view, id, &group.volumes));
+    let joined = others.find(|(_, machine)| home.is_none() && view.is_reachable(&machine.agent_id));
+    let agent = match (typed.or_else(|| joined.as_ref().map(|(_, machine)| machine.agent_id.as_str())), home)
+    {
+        (None, Some(home)) => return Ok(home.clone()),
+        (Some(typed), _) => agent_named(view, typed)?,
+        (None, None) => {
+            let agents: Vec<&KnownAgent> = view.nodes().active().collect();
+            match place_group_among(view, group, &agents, &mut machine_loads(view)) {
+                Ok(machine) => agent_named(view, &machine.agent_id)?,
+                Err(problem) => return refused(format!("no node can take the data: {problem}")),
             }
-            BackupStore::S3(bucket) if self.state().secrets().get(&bucket.secret).is_none() => {
-                refused(format!(
-                    "there is no secret {0} for the store; give ACCESS_KEY:SECRET_KEY to `mesita secret set {0}`",
-                    bucket.secret
-                ))
-            }
-            BackupStore::S3(_) => Ok(store.clone()),
+        }
+    };
+    if home.is_none_or(|home| home.agent_id != agent.id()) {
+        check_target(view, group, agent)?;
+        let reserved = group.volumes.iter().filter_map(|volume| reservation_of(view, &volume.name));
+        let mut all = reserved
+            .flat_map(|reservation| &reservation.local_volumes.volumes)
+            .map(|one| &one.persistence_id);
+        if let Some(left) = all.find(|name| group.volumes.iter().all(|volume| volume.name != **name)) {
+            return refused(format!(
+                "{left} would stay behind, and the persistent volumes of an instance cannot part"
+            ));
         }
     }
+    Ok(agent.machine())
+}
 
-    pub(super) fn usable_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
-        match self.checked_store(store)? {
-            BackupStore::Node { node, agent_id, .. } if !self.is_reachable(&agent_id) => {
-                refused(format!("{node}, which keeps the backups, is down; start it"))
-            }
-            store => Ok(store),
+/// Checks a store, and fills in its agent.
+pub(super) fn checked_store(
+    view: &dyn ClusterView,
+    store: &BackupStore,
+) -> Result<BackupStore, MarathonError> {
+    store.problem().map_or(Ok(()), refused)?;
+    match store {
+        BackupStore::Node { node, agent_id, directory } => {
+            let recorded = view.nodes().get(agent_id).filter(|agent| agent.is_reachable);
+            let Machine { name, agent_id, .. } =
+                recorded.map_or_else(|| agent_named(view, node), Ok)?.machine();
+            Ok(BackupStore::Node { node: name, agent_id, directory: directory.clone() })
         }
+        BackupStore::S3(bucket) if view.state().secrets().get(&bucket.secret).is_none() => refused(format!(
+            "there is no secret {0} for the store; give ACCESS_KEY:SECRET_KEY to `mesita secret set {0}`",
+            bucket.secret
+        )),
+        BackupStore::S3(_) => Ok(store.clone()),
+    }
+}
+
+pub(super) fn usable_store(
+    view: &dyn ClusterView,
+    store: &BackupStore,
+) -> Result<BackupStore, MarathonError> {
+    match checked_store(view, store)? {
+        BackupStore::Node { node, agent_id, .. } if !view.is_reachable(&agent_id) => {
+            refused(format!("{node}, which keeps the backups, is down; start it"))
+        }
+        store => Ok(store),
     }
 }

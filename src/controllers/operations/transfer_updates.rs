@@ -9,316 +9,318 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{Reservation, VolumeLocation, ids};
 
-use super::backups::deletion;
-use super::copies::{break_history, is_same_place};
+use super::backups::{deletion, note_backup, retain_backups};
+use super::copies::{break_history, current_copy, is_same_place};
+use super::dump_proofs::note_loaded_dump;
+use super::holds::{left_reservations, reservation_of, reservations_with};
 use super::records::RecordsDraft;
-use super::transfer_orders::order;
-use crate::View;
+use super::replica_restores::joint_transfers;
+use super::transfer_orders::{hook_task, order, with_sources};
+use super::verification::note_verification;
+use crate::{ClusterView, VolumesView};
 
-impl View {
-    /// The update after the last step of a phase.
-    pub(super) fn next_phase(
-        &self,
-        mut transfer: Transfer,
-        draft: &mut RecordsDraft,
-        rng: &mut Rng,
-        now: Timestamp,
-    ) {
-        transfer.is_source_lost |= transfer.replaces_data() && !self.is_reachable(&transfer.from.agent_id);
-        match (&transfer.purpose, transfer.phase) {
-            (Purpose::Backup { hooks, pauses, dump, .. }, Phase::Copying) => {
-                let stops = !pauses
-                    && dump.is_none()
-                    && !transfer.backs_up_old_copy()
-                    && (hooks.is_none() || self.hook_task(&transfer).is_none());
-                transfer.volumes = self.with_sources(&transfer);
-                (transfer.phase, transfer.stopped) = (Phase::Finishing, stops.then_some(Time(now)));
-            }
-            (Purpose::Backup { .. }, Phase::Finishing) => {
-                (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
-            }
-            (Purpose::Backup { .. } | Purpose::Verify { .. }, _) => {
-                return self.end_one(transfer, Phase::Done, None, draft, now);
-            }
-            (Purpose::RemoveCopy, _) => {
-                self.end_one(transfer.clone(), Phase::Done, None, draft, now);
-                transfer.volumes.iter().for_each(|volume| self.forget_copy(volume, &transfer.to, draft));
-                return;
-            }
-            (_, Phase::Copying) => {
-                self.give_stamps(&mut transfer, draft, rng);
-                (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
-            }
-            _ => {
-                transfer.volumes.iter().for_each(|volume| self.switch_copy(&transfer, volume, draft, now));
-                self.relocate(&transfer, draft, rng);
-                (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
-            }
+/// The update after the last step of a phase.
+pub(super) fn next_phase(
+    view: &dyn VolumesView,
+    mut transfer: Transfer,
+    draft: &mut RecordsDraft,
+    rng: &mut Rng,
+    now: Timestamp,
+) {
+    transfer.is_source_lost |= transfer.replaces_data() && !view.is_reachable(&transfer.from.agent_id);
+    match (&transfer.purpose, transfer.phase) {
+        (Purpose::Backup { hooks, pauses, dump, .. }, Phase::Copying) => {
+            let stops = !pauses
+                && dump.is_none()
+                && !transfer.backs_up_old_copy()
+                && (hooks.is_none() || hook_task(view, &transfer).is_none());
+            transfer.volumes = with_sources(view, &transfer);
+            (transfer.phase, transfer.stopped) = (Phase::Finishing, stops.then_some(Time(now)));
         }
-        draft.put_transfer(&transfer);
-    }
-
-    /// Chooses the stamps of the copies that a transfer mounts. All its attempts use the same ones.
-    fn give_stamps(&self, transfer: &mut Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
-        let (id, records) = (copy_id(rng.bits()), self.records());
-        transfer.volumes = self.with_sources(transfer);
-        for volume in &mut transfer.volumes {
-            let record = draft.volume(records, &volume.name);
-            if self.has_copy_records() {
-                let identity = volume.source.as_ref().map_or(&id, |source| &source.identity).clone();
-                volume.stamp.get_or_insert_with(|| Stamp {
-                    identity,
-                    generation: record.next_generation(),
-                    id: id.clone(),
-                });
-            } else if volume.role.is_none()
-                && transfer.from.host != transfer.to.host
-                && record.copies.iter().all(|copy| copy.machine.host != transfer.to.host)
-            {
-                // From now on, the target may have a copy even if the transfer fails, and no survey finds it.
-                record.copies.push(KnownCopy { machine: transfer.to.clone(), ..KnownCopy::default() });
-            }
+        (Purpose::Backup { .. }, Phase::Finishing) => {
+            (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
         }
-    }
-
-    /// Records that the copy which a transfer has mounted is the current one, and that the one before is old.
-    fn switch_copy(&self, transfer: &Transfer, volume: &Volume, draft: &mut RecordsDraft, now: Timestamp) {
-        let (former, role) = (self.current_copy(&volume.name), volume.role.as_ref());
-        let identities = former.as_ref().and_then(|former| former.stamp.as_ref()).zip(volume.stamp.as_ref());
-        if identities.is_some_and(|(old, new)| old.identity != new.identity) {
-            self.retain_backups(&volume.name, draft);
+        (Purpose::Backup { .. } | Purpose::Verify { .. }, _) => {
+            return end_single_transfer(view, transfer, Phase::Done, None, draft, now);
         }
-        let record = draft.volume(self.records(), &volume.name);
-        // The node sets a copy without a stamp aside, and its next survey finds that.
-        let is_gone = |copy: &KnownCopy| match &copy.stamp {
-            Some(stamp) => transfer.purpose == Purpose::UseCopy && volume.source.as_ref() == Some(stamp),
-            None => is_same_place(&copy.machine, &transfer.to, role),
-        };
-        let state = match transfer.purpose {
-            Purpose::Move => CopyState::Moved,
-            _ if transfer.is_source_lost => CopyState::Diverged,
-            _ => CopyState::Replaced,
-        };
-        // See `VolumeRecord::diverged_copies`.
-        let is_of_lost_cluster =
-            transfer.is_source_lost && former.as_ref().is_some_and(|former| record.awaits(&former.machine));
-        if transfer.replaces_data() {
-            let is_choice = transfer.purpose == Purpose::UseCopy;
-            break_history(record, if is_choice { CopyState::Replaced } else { CopyState::Diverged });
-        }
-        let since = Some(Time(now));
-        // Without records of copies, the reservation that a persistent volume leaves stands for its old copy.
-        let former = former.filter(|_| self.has_copy_records() || role.is_none());
-        if let Some(former) = former {
-            let since = if is_of_lost_cluster { None } else { since };
-            record.copies.push(KnownCopy { state, since, replaced_in: Some(transfer.epoch), ..former });
-        }
-        record.copies.retain(|copy| !is_gone(copy));
-        if self.has_copy_records() {
-            let (machine, stamp) = (transfer.to.clone(), volume.stamp.clone());
-            record.current =
-                Some(KnownCopy { machine, stamp, since, state: CopyState::Current, ..KnownCopy::default() });
-            record.role.clone_from(&volume.role);
-        }
-    }
-
-    /// Records that the operator stays with the current copies of a transfer's volumes.
-    pub(super) fn keep_current_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft) {
-        for volume in &transfer.volumes {
-            let record = draft.volume(self.records(), &volume.name);
-            let open = record.copies.iter_mut().filter(|copy| copy.state.is_undecided());
-            open.for_each(|copy| copy.state = CopyState::Replaced);
-            record.awaited.clear();
-        }
-    }
-
-    /// Forgets a copy that was removed. The last one of a persistent volume on its agent takes the reservation along.
-    fn forget_copy(&self, volume: &Volume, machine: &Machine, draft: &mut RecordsDraft) {
-        let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
-        let record = draft.volume(self.records(), &volume.name);
-        record.copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
-        if volume.role.is_none() && self.nodes().has_left(machine) {
-            record.forgotten.extend(volume.source.as_ref().map(|stamp| stamp.id.clone()));
-        }
-        if !record.copies.iter().any(is_there) {
-            let left = self.left_reservations(&volume.name).filter(|one| one.agent_id == machine.agent_id);
-            let released = left.map(|one| Reservation { is_released: true, ..Reservation::clone(one) });
-            draft.update.reservations.extend(released);
-        }
-    }
-
-    /// Records that an attempt has stopped the services in vain. The next launch undoes what its node has done meanwhile.
-    fn fence(&self, transfer: &Transfer, draft: &mut RecordsDraft) {
-        for volume in transfer
-            .volumes
-            .iter()
-            .filter(|volume| volume.stamp.is_some() && transfer.phase == Phase::Finishing)
-        {
-            draft.volume(self.records(), &volume.name).fence = transfer.epoch;
-        }
-    }
-
-    /// Records the copies that a move or a restore may have mounted on another machine, in any attempt, without a switch to them.
-    /// Unknown ones would pass for data of an earlier cluster once the volume is removed. After the clean-up, a survey drops
-    /// those that do not exist. `transfer` still has the phase in which it has ended.
-    fn note_leftover_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft, now: Timestamp) {
-        let sends = matches!(transfer.purpose, Purpose::Move | Purpose::Restore { .. });
-        if !sends || transfer.phase == Phase::Starting || transfer.from.host == transfer.to.host {
+        (Purpose::RemoveCopy, _) => {
+            end_single_transfer(view, transfer.clone(), Phase::Done, None, draft, now);
+            transfer.volumes.iter().for_each(|volume| forget_copy(view, volume, &transfer.to, draft));
             return;
         }
-        for volume in transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && volume.role.is_none())
+        (_, Phase::Copying) => {
+            assign_stamps(view, &mut transfer, draft, rng);
+            (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
+        }
+        _ => {
+            transfer.volumes.iter().for_each(|volume| switch_copy(view, &transfer, volume, draft, now));
+            relocate(view, &transfer, draft, rng);
+            (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
+        }
+    }
+    draft.put_transfer(&transfer);
+}
+
+/// Chooses the stamps of the copies that a transfer mounts. All its attempts use the same ones.
+fn assign_stamps(view: &dyn ClusterView, transfer: &mut Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
+    let (id, records) = (copy_id(rng.bits()), view.records());
+    transfer.volumes = with_sources(view, transfer);
+    for volume in &mut transfer.volumes {
+        let record = draft.volume(records, &volume.name);
+        if view.has_copy_records() {
+            let identity = volume.source.as_ref().map_or(&id, |source| &source.identity).clone();
+            volume.stamp.get_or_insert_with(|| Stamp {
+                identity,
+                generation: record.next_generation(),
+                id: id.clone(),
+            });
+        } else if volume.role.is_none()
+            && transfer.from.host != transfer.to.host
+            && record.copies.iter().all(|copy| copy.machine.host != transfer.to.host)
         {
-            draft.volume(self.records(), &volume.name).copies.push(KnownCopy {
-                machine: transfer.to.clone(),
-                stamp: volume.stamp.clone(),
-                state: CopyState::Replaced,
-                since: Some(Time(now)),
-                ..KnownCopy::default()
-            });
+            // From now on, the target may have a copy even if the transfer fails, and no survey finds it.
+            record.copies.push(KnownCopy { machine: transfer.to.clone(), ..KnownCopy::default() });
         }
     }
+}
 
-    /// Whether a transfer had a stamp for a new copy of this volume, and that copy is not the current one.
-    pub(super) fn is_left_over(&self, volume: &Volume) -> bool {
-        volume.stamp.is_some()
-            && self.current_copy(&volume.name).is_none_or(|copy| copy.stamp != volume.stamp)
+/// Records that the copy which a transfer has mounted is the current one, and that the one before is old.
+fn switch_copy(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    volume: &Volume,
+    draft: &mut RecordsDraft,
+    now: Timestamp,
+) {
+    let (former, role) = (current_copy(view, &volume.name), volume.role.as_ref());
+    let identities = former.as_ref().and_then(|former| former.stamp.as_ref()).zip(volume.stamp.as_ref());
+    if identities.is_some_and(|(old, new)| old.identity != new.identity) {
+        retain_backups(view, &volume.name, draft);
     }
-
-    /// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.
-    fn relocate(&self, transfer: &Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
-        let Machine { agent_id, host, .. } = transfer.to.clone();
-        for name in transfer.names() {
-            let Some(old) = self.reservation_of(&name).cloned() else {
-                draft.update.volumes.push(VolumeLocation {
-                    name,
-                    host: host.clone(),
-                    agent_id: agent_id.clone(),
-                });
-                continue;
-            };
-            if draft.update.reservations.iter().any(|one| one.instance_id == old.instance_id) {
-                continue;
-            }
-            let earlier = self
-                .reservations_with(&name)
-                .find(|one| one.agent_id == agent_id && !one.is_released)
-                .cloned();
-            let new = earlier.map_or_else(
-                || Reservation {
-                    instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), rng.uuid()),
-                    host: host.clone(),
-                    agent_id: agent_id.clone(),
-                    launches: 0,
-                    needs_resources: Some(true),
-                    ..Reservation::clone(&old)
-                },
-                |earlier| Reservation::clone(&earlier),
-            );
-            draft.update.reservations.push(Reservation { is_abandoned: true, ..Reservation::clone(&old) });
-            // The instance that has just ended returns to the reservation that was left last.
-            let last =
-                self.state().reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
-            let is_wanted = self.awaited_reservations(&old.app_id).contains(&old) || self.is_in_use(&old);
-            let left_order = if is_wanted { last + 1 } else { old.left_order };
-            draft.update.reservations.push(Reservation {
-                is_abandoned: false,
-                has_run: true,
-                left_order,
-                ..new
-            });
-        }
+    let record = draft.volume(view.records(), &volume.name);
+    // The node sets a copy without a stamp aside, and its next survey finds that.
+    let is_gone = |copy: &KnownCopy| match &copy.stamp {
+        Some(stamp) => transfer.purpose == Purpose::UseCopy && volume.source.as_ref() == Some(stamp),
+        None => is_same_place(&copy.machine, &transfer.to, role),
+    };
+    let state = match transfer.purpose {
+        Purpose::Move => CopyState::Moved,
+        _ if transfer.is_source_lost => CopyState::Diverged,
+        _ => CopyState::Replaced,
+    };
+    // See `VolumeRecord::diverged_copies`.
+    let is_of_lost_cluster =
+        transfer.is_source_lost && former.as_ref().is_some_and(|former| record.awaits(&former.machine));
+    if transfer.replaces_data() {
+        let is_choice = transfer.purpose == Purpose::UseCopy;
+        break_history(record, if is_choice { CopyState::Replaced } else { CopyState::Diverged });
     }
+    let since = Some(Time(now));
+    // Without records of copies, the reservation that a persistent volume leaves stands for its old copy.
+    let former = former.filter(|_| view.has_copy_records() || role.is_none());
+    if let Some(former) = former {
+        let since = if is_of_lost_cluster { None } else { since };
+        record.copies.push(KnownCopy { state, since, replaced_in: Some(transfer.epoch), ..former });
+    }
+    record.copies.retain(|copy| !is_gone(copy));
+    if view.has_copy_records() {
+        let (machine, stamp) = (transfer.to.clone(), volume.stamp.clone());
+        record.current =
+            Some(KnownCopy { machine, stamp, since, state: CopyState::Current, ..KnownCopy::default() });
+        record.role.clone_from(&volume.role);
+    }
+}
 
-    /// The update that lets the services start on their old data, and begins another attempt.
-    pub(super) fn restart_transfer(&self, transfer: &Transfer, now: Timestamp) -> RecordsDraft {
-        let (epoch, interruptions) = (self.records().next_epoch(now), transfer.interruptions + 1);
-        let mut draft = RecordsDraft::new(self.state());
-        self.fence(transfer, &mut draft);
-        draft.put_transfer(&Transfer {
-            phase: Phase::Copying,
-            epoch,
-            interruptions,
-            stopped: None,
-            ..transfer.clone()
+/// Records that the operator stays with the current copies of a transfer's volumes.
+pub(super) fn keep_current_copies(view: &dyn ClusterView, transfer: &Transfer, draft: &mut RecordsDraft) {
+    for volume in &transfer.volumes {
+        let record = draft.volume(view.records(), &volume.name);
+        let open = record.copies.iter_mut().filter(|copy| copy.state.is_undecided());
+        open.for_each(|copy| copy.state = CopyState::Replaced);
+        record.awaited.clear();
+    }
+}
+
+/// Forgets a copy that was removed. The last one of a persistent volume on its agent takes the reservation along.
+fn forget_copy(view: &dyn ClusterView, volume: &Volume, machine: &Machine, draft: &mut RecordsDraft) {
+    let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
+    let record = draft.volume(view.records(), &volume.name);
+    record.copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
+    if volume.role.is_none() && view.nodes().has_left(machine) {
+        record.forgotten.extend(volume.source.as_ref().map(|stamp| stamp.id.clone()));
+    }
+    if !record.copies.iter().any(is_there) {
+        let left = left_reservations(view, &volume.name).filter(|one| one.agent_id == machine.agent_id);
+        let released = left.map(|one| Reservation { is_released: true, ..Reservation::clone(one) });
+        draft.update.reservations.extend(released);
+    }
+}
+
+/// Records that an attempt has stopped the services in vain. The next launch undoes what its node has done meanwhile.
+fn record_fence(view: &dyn ClusterView, transfer: &Transfer, draft: &mut RecordsDraft) {
+    for volume in
+        transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && transfer.phase == Phase::Finishing)
+    {
+        draft.volume(view.records(), &volume.name).fence = transfer.epoch;
+    }
+}
+
+/// Records the copies that a move or a restore may have mounted on another machine, in any attempt, without a switch to them.
+/// Unknown ones would pass for data of an earlier cluster once the volume is removed. After the clean-up, a survey drops
+/// those that do not exist. `transfer` still has the phase in which it has ended.
+fn note_leftover_copies(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    draft: &mut RecordsDraft,
+    now: Timestamp,
+) {
+    let sends = matches!(transfer.purpose, Purpose::Move | Purpose::Restore { .. });
+    if !sends || transfer.phase == Phase::Starting || transfer.from.host == transfer.to.host {
+        return;
+    }
+    for volume in transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && volume.role.is_none()) {
+        draft.volume(view.records(), &volume.name).copies.push(KnownCopy {
+            machine: transfer.to.clone(),
+            stamp: volume.stamp.clone(),
+            state: CopyState::Replaced,
+            since: Some(Time(now)),
+            ..KnownCopy::default()
         });
-        draft
     }
+}
 
-    /// The update that ends a transfer and those that are joint with it.
-    pub(super) fn end_transfer(
-        &self,
-        transfer: &Transfer,
-        phase: Phase,
-        problem: Option<&str>,
-        now: Timestamp,
-    ) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(self.state());
-        for one in self.joint_transfers(transfer) {
-            let problem = match problem {
-                Some(problem) if one.number != transfer.number => {
-                    Some(format!("{transfer} has failed: {problem}"))
-                }
-                problem => problem.map(str::to_owned),
-            };
-            self.end_one(one.clone(), phase, problem, &mut draft, now);
-        }
-        if let Some(numbers) = self.records().joint_numbers(transfer.number) {
-            draft.remove_joint_record(numbers);
-        }
-        draft
-    }
+/// Whether a transfer had a stamp for a new copy of this volume, and that copy is not the current one.
+pub(super) fn is_left_over(view: &dyn ClusterView, volume: &Volume) -> bool {
+    volume.stamp.is_some() && current_copy(view, &volume.name).is_none_or(|copy| copy.stamp != volume.stamp)
+}
 
-    /// Ends a transfer, and has the nodes remove what it leaves.
-    pub(super) fn end_one(
-        &self,
-        mut transfer: Transfer,
-        phase: Phase,
-        problem: Option<String>,
-        draft: &mut RecordsDraft,
-        now: Timestamp,
-    ) {
-        self.fence(&transfer, draft);
-        self.note_leftover_copies(&transfer, draft, now);
-        transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
-        let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
-        (transfer.problem, transfer.ended) = (problem, Some(Time(now)));
-        let unneeded = match &transfer.purpose {
-            Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
-            Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
-            Purpose::Verify { backup, .. } => {
-                match (phase, &transfer.problem) {
-                    // The cluster has cancelled it, which says nothing about the backup.
-                    (Phase::Cancelled, Some(_)) => {}
-                    (Phase::Cancelled, None) => {
-                        self.note_verification(*backup, Some("it was cancelled".to_owned()), draft, now)
-                    }
-                    (_, problem) => self.note_verification(*backup, problem.clone(), draft, now),
-                }
-                None
-            }
-            Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
+/// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.
+fn relocate(view: &dyn VolumesView, transfer: &Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
+    let Machine { agent_id, host, .. } = transfer.to.clone();
+    for name in transfer.names() {
+        let Some(old) = reservation_of(view, &name).cloned() else {
+            draft.update.volumes.push(VolumeLocation {
+                name,
+                host: host.clone(),
+                agent_id: agent_id.clone(),
+            });
+            continue;
         };
-        if transfer.purpose != Purpose::RemoveCopy {
-            draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), None, now);
+        if draft.update.reservations.iter().any(|one| one.instance_id == old.instance_id) {
+            continue;
         }
-        unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
-        self.note_backup(&transfer, draft, now);
-        self.note_loaded_dump(&transfer, draft);
-        if self.records().loads.contains_key(&transfer.number) {
-            draft.set_load(transfer.number, None);
-        }
-        draft.put_transfer(&transfer);
+        let earlier =
+            reservations_with(view, &name).find(|one| one.agent_id == agent_id && !one.is_released).cloned();
+        let new = earlier.map_or_else(
+            || Reservation {
+                instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), rng.uuid()),
+                host: host.clone(),
+                agent_id: agent_id.clone(),
+                launches: 0,
+                needs_resources: Some(true),
+                ..Reservation::clone(&old)
+            },
+            |earlier| Reservation::clone(&earlier),
+        );
+        draft.update.reservations.push(Reservation { is_abandoned: true, ..Reservation::clone(&old) });
+        // The instance that has just ended returns to the reservation that was left last.
+        let last =
+            view.state().reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
+        let is_wanted = view.awaited_reservations(&old.app_id).contains(&old) || view.is_in_use(&old);
+        let left_order = if is_wanted { last + 1 } else { old.left_order };
+        draft.update.reservations.push(Reservation { is_abandoned: false, has_run: true, left_order, ..new });
     }
+}
 
-    /// The update that cancels a transfer.
-    pub(super) fn cancel_transfer(
-        &self,
-        transfer: &Transfer,
-        now: Timestamp,
-    ) -> Result<RecordsDraft, MarathonError> {
-        if !transfer.phase.is_open() || transfer.phase == Phase::Starting {
-            return Err(MarathonError::Exists(format!("it is too late to cancel {transfer}")));
-        }
-        Ok(self.end_transfer(transfer, Phase::Cancelled, None, now))
+/// The update that lets the services start on their old data, and begins another attempt.
+pub(super) fn restart_transfer(view: &dyn ClusterView, transfer: &Transfer, now: Timestamp) -> RecordsDraft {
+    let (epoch, interruptions) = (view.records().next_epoch(now), transfer.interruptions + 1);
+    let mut draft = RecordsDraft::new(view.state());
+    record_fence(view, transfer, &mut draft);
+    draft.put_transfer(&Transfer {
+        phase: Phase::Copying,
+        epoch,
+        interruptions,
+        stopped: None,
+        ..transfer.clone()
+    });
+    draft
+}
+
+/// The update that ends a transfer and those that are joint with it.
+pub(super) fn end_transfer(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    phase: Phase,
+    problem: Option<&str>,
+    now: Timestamp,
+) -> RecordsDraft {
+    let mut draft = RecordsDraft::new(view.state());
+    for one in joint_transfers(view, transfer) {
+        let problem = match problem {
+            Some(problem) if one.number != transfer.number => {
+                Some(format!("{transfer} has failed: {problem}"))
+            }
+            problem => problem.map(str::to_owned),
+        };
+        end_single_transfer(view, one.clone(), phase, problem, &mut draft, now);
     }
+    if let Some(numbers) = view.records().joint_numbers(transfer.number) {
+        draft.remove_joint_record(numbers);
+    }
+    draft
+}
+
+/// Ends a transfer, and has the nodes remove what it leaves.
+pub(super) fn end_single_transfer(
+    view: &dyn ClusterView,
+    mut transfer: Transfer,
+    phase: Phase,
+    problem: Option<String>,
+    draft: &mut RecordsDraft,
+    now: Timestamp,
+) {
+    record_fence(view, &transfer, draft);
+    note_leftover_copies(view, &transfer, draft, now);
+    transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
+    let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
+    (transfer.problem, transfer.ended) = (problem, Some(Time(now)));
+    let unneeded = match &transfer.purpose {
+        Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
+        Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
+        Purpose::Verify { backup, .. } => {
+            match (phase, &transfer.problem) {
+                // The cluster has cancelled it, which says nothing about the backup.
+                (Phase::Cancelled, Some(_)) => {}
+                (Phase::Cancelled, None) => {
+                    note_verification(view, *backup, Some("it was cancelled".to_owned()), draft, now)
+                }
+                (_, problem) => note_verification(view, *backup, problem.clone(), draft, now),
+            }
+            None
+        }
+        Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
+    };
+    if transfer.purpose != Purpose::RemoveCopy {
+        draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), None, now);
+    }
+    unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
+    note_backup(view, &transfer, draft, now);
+    note_loaded_dump(view, &transfer, draft);
+    if view.records().loads.contains_key(&transfer.number) {
+        draft.set_load(transfer.number, None);
+    }
+    draft.put_transfer(&transfer);
+}
+
+/// The update that cancels a transfer.
+pub(super) fn cancel_transfer(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    now: Timestamp,
+) -> Result<RecordsDraft, MarathonError> {
+    if !transfer.phase.is_open() || transfer.phase == Phase::Starting {
+        return Err(MarathonError::Exists(format!("it is too late to cancel {transfer}")));
+    }
+    Ok(end_transfer(view, transfer, Phase::Cancelled, None, now))
 }

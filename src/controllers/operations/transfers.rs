@@ -21,13 +21,20 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
 use mesita_definitions::ids;
 
-use super::contention::is_slow_upload;
-use super::dumps::is_dumping;
+use super::contention::{has_lost_its_services, is_slow_upload, mark_slow_upload};
+use super::copies::copy_problem;
+use super::dumps::{awaited_by_dump, dump_tasks, is_dumping, stopped_dump_service};
+use super::holds::{instances_using, reservation_of};
 use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
+use super::replica_restores::{joint_transfers, missing_primary};
 use super::surveys::Surveys;
-use super::volume_groups::uses_any;
-use crate::{Command, InstanceView, Turn, View};
+use super::transfer_orders::phase_orders;
+use super::transfer_plan::{backup_source_problem, choice_problem};
+use super::transfer_updates::{end_transfer, next_phase, restart_transfer};
+use super::volume_groups::{is_abandoned_volume, other_volumes, uses_any};
+use crate::replicas::transfer_wait;
+use crate::{AppsView, ClusterView, Command, Context, InstanceView, VolumesView};
 
 /// Time from a failed order until the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -86,12 +93,13 @@ pub(super) struct TransferWork {
 impl TransferWork {
     /// Begins the work on the present phase of a transfer.
     pub(super) fn begin(
-        turn: &Turn<'_>,
+        view: &dyn VolumesView,
+        context: &Context,
         agenda: &Agenda,
         surveys: &mut Surveys,
         transfer: &Transfer,
     ) -> Self {
-        let needs_surveys = transfer.phase == Phase::Copying && turn.view.has_copy_records();
+        let needs_surveys = transfer.phase == Phase::Copying && view.has_copy_records();
         if needs_surveys {
             surveys.request(&transfer.from.agent_id);
             surveys.request(&transfer.to.agent_id);
@@ -103,7 +111,7 @@ impl TransferWork {
             done: 0,
             round: None,
             retry_at: None,
-            advanced_at: turn.now.mono,
+            advanced_at: context.now.mono,
             progress: None,
             failure: None,
             broken_attempts: 0,
@@ -148,34 +156,40 @@ impl TransferWork {
     }
 
     /// Ends the instances that a lost machine still has, once their data is elsewhere.
-    pub(super) fn end_leftovers(&mut self, turn: &mut Turn<'_>, transfer: &Transfer) {
+    pub(super) fn end_leftovers(
+        &mut self,
+        view: &dyn VolumesView,
+        context: &mut Context,
+        transfer: &Transfer,
+    ) {
         if transfer.phase == Phase::Starting && !is_in_place(transfer) {
-            let users = turn.view.users_of(transfer).map(|status| status.instance);
+            let users = instances_using(view, transfer).map(|status| status.instance);
             let mut left = users.filter(|one| one.agent_id == transfer.from.agent_id).peekable();
             self.has_leftovers = left.peek().is_some();
-            turn.commands.extend(left.cloned().map(Command::Kill));
+            context.commands.extend(left.cloned().map(Command::Kill));
         }
     }
 
     /// Gives the next order, or notes that the phase is complete. Returns the update that ends the transfer or its attempt early.
     pub(super) fn advance_transfer(
         &mut self,
-        turn: &mut Turn<'_>,
+        view: &dyn VolumesView,
+        context: &mut Context,
         agenda: &mut Agenda,
         surveys: &Surveys,
         transfer: &Transfer,
     ) -> Option<RecordsDraft> {
-        let (view, now) = (turn.view, turn.now);
+        let now = context.now;
         agenda.wake_at(now.mono.after(CHECK_INTERVAL));
         self.is_complete = false;
         if transfer.phase == Phase::Starting {
-            let problem = view.start_problem(transfer);
+            let problem = start_problem(view, transfer);
             self.is_complete = problem.is_none();
             let is_late = now.mono.since(self.advanced_at) >= START_TIMEOUT && !self.has_leftovers;
             let problem = problem.filter(|_| is_late)?;
-            return Some(view.end_transfer(transfer, Phase::Failed, Some(&problem), now.wall));
+            return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
         }
-        if let Some(draft) = view.give_up(transfer, self, now) {
+        if let Some(draft) = abort_if_stuck(view, transfer, self, now) {
             return Some(draft);
         }
         if let Some(round) = self.awaits_surveys {
@@ -183,11 +197,11 @@ impl TransferWork {
             self.failure = surveyed.clone().err();
             self.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
         }
-        let mut orders = view.orders(transfer);
-        if let Some((limit, problem)) = view.wait_for_services(transfer, self.done >= orders.len()) {
+        let mut orders = phase_orders(view, transfer);
+        if let Some((limit, problem)) = wait_for_services(view, transfer, self.done >= orders.len()) {
             self.advanced_at = now.mono;
             let is_late = now.mono.since(*self.awaits_user_since.get_or_insert(now.mono)) >= limit;
-            return is_late.then(|| view.end_transfer(transfer, Phase::Failed, Some(&problem), now.wall));
+            return is_late.then(|| end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
         }
         if self.done >= orders.len() {
             // The wait for a joint transfer is no stall.
@@ -197,35 +211,36 @@ impl TransferWork {
         }
         let stalled = now.mono.since(self.advanced_at);
         if transfer.phase == Phase::Storing && stalled >= SLOW_STORE_DELAY && !is_slow_upload(transfer) {
-            return Some(view.let_others_pass(transfer));
+            return Some(mark_slow_upload(view, transfer));
         }
-        let run = view.dump_tasks(transfer);
+        let run = dump_tasks(view, transfer);
         if is_dumping(transfer) && self.progress.is_none() && !self.dumped_runs.contains(&run) {
             if self.dumped_runs.len() >= MAX_DUMPED_RUNS && self.failure.is_some() {
-                return Some(view.end_transfer(
+                return Some(end_transfer(
+                    view,
                     transfer,
                     Phase::Failed,
                     self.failure_reason().as_deref(),
                     now.wall,
                 ));
             }
-            if stalled < DUMP_START_DELAY && view.awaited_by_dump(transfer).is_some() {
+            if stalled < DUMP_START_DELAY && awaited_by_dump(view, transfer).is_some() {
                 return None;
             }
             self.dumped_runs.push(run);
         }
-        self.give_order(turn, agenda, orders.swap_remove(self.done));
+        self.give_order(context, agenda, orders.swap_remove(self.done));
         None
     }
 
     /// Gives the order of the present step, unless it awaits its answer or its next attempt.
-    fn give_order(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda, order: VolumeOrder) {
-        self.retry_at.take_if(|at| *at <= turn.now.mono);
+    fn give_order(&mut self, context: &mut Context, agenda: &mut Agenda, order: VolumeOrder) {
+        self.retry_at.take_if(|at| *at <= context.now.mono);
         match self.retry_at {
             Some(at) => agenda.wake_at(at),
             None if self.round.is_none() => {
                 let round = *self.round.insert(agenda.next_round());
-                turn.commands.push(Command::OrderVolumes(round, Box::new(order)));
+                context.commands.push(Command::OrderVolumes(round, Box::new(order)));
             }
             None => {}
         }
@@ -240,17 +255,21 @@ pub(super) fn is_in_place(transfer: &Transfer) -> bool {
 impl Operations {
     /// The update that takes a transfer and those that are joint with it out of their phase, once all have completed it. The
     /// last one decides, because this check has then looked at them all.
-    pub(super) fn advance_together(&self, turn: &mut Turn<'_>, transfer: &Transfer) -> Option<RecordsDraft> {
-        let view = turn.view;
-        let now = turn.now.wall;
-        let all = view.joint_transfers(transfer);
+    pub(super) fn advance_together(
+        &self,
+        view: &dyn VolumesView,
+        context: &mut Context,
+        transfer: &Transfer,
+    ) -> Option<RecordsDraft> {
+        let now = context.now.wall;
+        let all = joint_transfers(view, transfer);
         let complete_work = |one: &&Transfer| self.transfers.get(&one.number).filter(|work| work.is_complete);
         let works: Vec<&TransferWork> = all.iter().map(complete_work).collect::<Option<_>>()?;
         if all.last()?.number != transfer.number {
             return None;
         }
         if transfer.phase == Phase::Starting {
-            return Some(view.end_transfer(transfer, Phase::Done, None, now));
+            return Some(end_transfer(view, transfer, Phase::Done, None, now));
         }
         let mut origin = None;
         if works.iter().all(|work| work.is_of_other_volume) {
@@ -261,7 +280,7 @@ impl Operations {
             (&origin, &transfer.purpose)
         {
             let problem = format!("{origin}; {OTHER_VOLUME_REMEDY}");
-            return Some(view.end_transfer(transfer, Phase::Failed, Some(&problem), now));
+            return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now));
         }
         let mut draft = RecordsDraft::new(view.state());
         for (one, work) in all.into_iter().zip(works) {
@@ -271,255 +290,259 @@ impl Operations {
             if !one.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING)) {
                 next.warnings.extend(origin);
             }
-            view.next_phase(next, &mut draft, &mut turn.rng, now);
+            next_phase(view, next, &mut draft, &mut context.rng, now);
         }
         Some(draft)
     }
 
     /// A transfer with what happens now.
-    pub(super) fn shown_transfer(&self, view: &View, transfer: &Transfer, now: Mono) -> Transfer {
+    pub(super) fn shown_transfer(&self, view: &dyn VolumesView, transfer: &Transfer, now: Mono) -> Transfer {
         let work = self.transfers.get(&transfer.number).filter(|work| work.phase == transfer.phase);
         let Some(work) = work else { return transfer.clone() };
         let waiting = |activity: String| Some(Progress { activity, ..Progress::default() });
-        let progress =
-            match (transfer.phase, view.awaited_user(transfer, work.done >= view.orders(transfer).len())) {
-                (Phase::Copying, Some(task)) => waiting(format!("waiting for the end of {task}")),
-                (_, Some(_)) => waiting(format!("stopping {}", transfer.services.join(", "))),
-                (Phase::Starting, _) => waiting(format!("starting {}", transfer.services.join(", "))),
-                _ if work.progress.is_some() => work.progress.clone(),
-                _ => view
-                    .awaited_by_dump(transfer)
-                    .and_then(|id| waiting(format!("waiting until {id} is healthy"))),
-            };
+        let progress = match (
+            transfer.phase,
+            blocking_task(view, transfer, work.done >= phase_orders(view, transfer).len()),
+        ) {
+            (Phase::Copying, Some(task)) => waiting(format!("waiting for the end of {task}")),
+            (_, Some(_)) => waiting(format!("stopping {}", transfer.services.join(", "))),
+            (Phase::Starting, _) => waiting(format!("starting {}", transfer.services.join(", "))),
+            _ if work.progress.is_some() => work.progress.clone(),
+            _ => awaited_by_dump(view, transfer)
+                .and_then(|id| waiting(format!("waiting until {id} is healthy"))),
+        };
         let is_late =
             transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
         let is_stalled = now.since(work.advanced_at) >= SLOW_STORE_DELAY;
-        let late = match view.unstarted_service(transfer) {
+        let late = match unstarted_service(view, transfer) {
             _ if is_slow_upload(transfer) && is_stalled => transfer.problem.clone(),
             _ if !is_late => None,
             Some(id) => view.reasons(id, now).pop(),
-            None => view.missing_primary(transfer),
+            None => missing_primary(view, transfer),
         };
-        let problem = view.loss(transfer).or_else(|| work.failure_reason()).or(late);
+        let problem = unreachable_machine_problem(view, transfer).or_else(|| work.failure_reason()).or(late);
         let problem =
-            problem.or_else(|| view.transfer_wait(transfer).filter(|_| transfer.phase == Phase::Copying));
+            problem.or_else(|| transfer_wait(view, transfer).filter(|_| transfer.phase == Phase::Copying));
         Transfer { progress, problem, ..transfer.clone() }
     }
 }
 
-impl View {
-    /// How long the services of a transfer may take to stop. Each may need its grace period, one after another.
-    fn stop_timeout(&self, transfer: &Transfer) -> Duration {
-        let periods =
-            transfer.services.iter().filter_map(|id| self.app(id)?.definition.task_kill_grace_period_seconds);
-        seconds_capped(periods.sum(), ONE_OFF_TIMEOUT) + STOPPED_STALL_TIMEOUT
-    }
+/// How long the services of a transfer may take to stop. Each may need its grace period, one after another.
+fn stop_timeout(view: &dyn AppsView, transfer: &Transfer) -> Duration {
+    let periods =
+        transfer.services.iter().filter_map(|id| view.app(id)?.definition.task_kill_grace_period_seconds);
+    seconds_capped(periods.sum(), ONE_OFF_TIMEOUT) + STOPPED_STALL_TIMEOUT
+}
 
-    /// If a transfer must wait for its services: how long at most, and why it fails then.
-    fn wait_for_services(&self, transfer: &Transfer, is_copied: bool) -> Option<(Duration, String)> {
-        let (limit, problem) = match transfer.phase {
-            Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
-            _ => (self.stop_timeout(transfer), "does not stop"),
-        };
-        let of_user = self.awaited_user(transfer, is_copied);
-        let of_replica = self
-            .transfer_wait(transfer)
-            .filter(|_| of_user.is_some() || is_copied && transfer.phase == Phase::Copying);
-        let problem = of_replica.or_else(|| {
-            Some(format!("{} uses the data, and {problem} after {}", of_user?, rough_duration(limit)))
-        })?;
-        Some((limit, problem))
-    }
+/// If a transfer must wait for its services: how long at most, and why it fails then.
+fn wait_for_services(
+    view: &dyn VolumesView,
+    transfer: &Transfer,
+    is_copied: bool,
+) -> Option<(Duration, String)> {
+    let (limit, problem) = match transfer.phase {
+        Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
+        _ => (stop_timeout(view, transfer), "does not stop"),
+    };
+    let of_user = blocking_task(view, transfer, is_copied);
+    let of_replica = transfer_wait(view, transfer)
+        .filter(|_| of_user.is_some() || is_copied && transfer.phase == Phase::Copying);
+    let problem = of_replica.or_else(|| {
+        Some(format!("{} uses the data, and {problem} after {}", of_user?, rough_duration(limit)))
+    })?;
+    Some((limit, problem))
+}
 
-    /// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.
-    fn awaited_user(&self, transfer: &Transfer, is_copied: bool) -> Option<String> {
-        #[cfg(planted)]
-        if planted::has(Bug::MoveWhileRunning) {
-            return None;
-        }
-        let task_of = |status: InstanceView<'_>| status.instance.task_id.clone();
-        if transfer.phase == Phase::Copying {
-            return self
-                .users_of(transfer)
-                .find(|status| {
-                    is_copied
-                        && !transfer.backs_up_old_copy()
-                        && !matches!(transfer.purpose, Purpose::Verify { .. })
-                        && status.is_one_off()
-                        && !status.is_unreachable
-                })
-                .map(task_of);
-        }
-        if !transfer.holds_services() {
-            return None;
-        }
-        // A restore on another machine does not wait for one that is lost.
-        let counts = |status: &InstanceView<'_>| {
-            !status.is_unreachable || !transfer.replaces_data() || is_in_place(transfer)
-        };
-        let launching = self
-            .launching()
-            .find(|instance| uses_any(instance, &transfer.volumes))
-            .map(|instance| instance.task_id.clone());
-        let is_of_service = |task: &&String| {
-            transfer.services.iter().any(|id| task.starts_with(&format!("{}.", ids::safe(id))))
-        };
-        let unknown = self
-            .unknown_tasks()
-            .iter()
-            .filter(|(_, agent_id)| **agent_id == transfer.from.agent_id)
-            .map(|(task, _)| task);
-        self.users_of(transfer)
-            .find(counts)
-            .map(task_of)
-            .or(launching)
-            .or_else(|| unknown.into_iter().find(is_of_service).cloned())
+/// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.
+fn blocking_task(view: &dyn VolumesView, transfer: &Transfer, is_copied: bool) -> Option<String> {
+    #[cfg(planted)]
+    if planted::has(Bug::MoveWhileRunning) {
+        return None;
     }
+    let task_of = |status: InstanceView<'_>| status.instance.task_id.clone();
+    if transfer.phase == Phase::Copying {
+        return instances_using(view, transfer)
+            .find(|status| {
+                is_copied
+                    && !transfer.backs_up_old_copy()
+                    && !matches!(transfer.purpose, Purpose::Verify { .. })
+                    && status.is_one_off()
+                    && !status.is_unreachable
+            })
+            .map(task_of);
+    }
+    if !transfer.holds_services() {
+        return None;
+    }
+    // A restore on another machine does not wait for one that is lost.
+    let counts = |status: &InstanceView<'_>| {
+        !status.is_unreachable || !transfer.replaces_data() || is_in_place(transfer)
+    };
+    let launching = view
+        .launching()
+        .find(|instance| uses_any(instance, &transfer.volumes))
+        .map(|instance| instance.task_id.clone());
+    let is_of_service =
+        |task: &&String| transfer.services.iter().any(|id| task.starts_with(&format!("{}.", ids::safe(id))));
+    let unknown = view
+        .unknown_tasks()
+        .iter()
+        .filter(|(_, agent_id)| **agent_id == transfer.from.agent_id)
+        .map(|(task, _)| task);
+    instances_using(view, transfer)
+        .find(counts)
+        .map(task_of)
+        .or(launching)
+        .or_else(|| unknown.into_iter().find(is_of_service).cloned())
+}
 
-    /// Names a machine that the transfer needs and that is down.
-    fn loss(&self, transfer: &Transfer) -> Option<String> {
-        if transfer.purpose == Purpose::RemoveCopy && self.nodes().has_left(&transfer.to) {
-            return None;
-        }
-        let reads = matches!(transfer.purpose, Purpose::Move).then_some(&transfer.from);
-        let lost =
-            reads.into_iter().chain([&transfer.to]).find(|machine| !self.is_reachable(&machine.agent_id))?;
-        Some(format!("{} is down", lost.name))
+/// Names a machine that the transfer needs and that is down.
+fn unreachable_machine_problem(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> {
+    if transfer.purpose == Purpose::RemoveCopy && view.nodes().has_left(&transfer.to) {
+        return None;
     }
+    let reads = matches!(transfer.purpose, Purpose::Move).then_some(&transfer.from);
+    let lost =
+        reads.into_iter().chain([&transfer.to]).find(|machine| !view.is_reachable(&machine.agent_id))?;
+    Some(format!("{} is down", lost.name))
+}
 
-    /// Why a transfer can never succeed.
-    fn lasting_problem(&self, transfer: &Transfer, work: &TransferWork) -> Option<String> {
-        let is_move = transfer.purpose == Purpose::Move;
-        let needs_volumes = (is_move || transfer.volumes.iter().any(|volume| volume.role.is_some()))
-            && transfer.phase != Phase::Storing
-            && transfer.purpose != Purpose::RemoveCopy
-            && !transfer.backs_up_old_copy();
-        let is_removed =
-            |name: &String| !self.state().volumes().contains_key(name) && self.reservation_of(name).is_none();
-        if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
-            return Some(format!("{name} was removed meanwhile"));
-        }
-        if is_move && transfer.volumes.iter().any(|volume| self.is_outdated(volume)) {
-            return Some(format!("the data on {} was given up meanwhile", transfer.from.name));
-        }
-        let unfit = |volume: &Volume| match transfer.purpose {
-            Purpose::Move => self.undecided(&volume.name),
-            Purpose::Backup { .. } if !volume.is_old_copy => self.unreadable(&volume.name),
-            _ => None,
-        };
-        if let Some(problem) =
-            transfer.volumes.iter().filter(|_| transfer.phase == Phase::Copying).find_map(unfit)
-        {
-            return Some(problem);
-        }
-        if let Some(id) = self.stopped_dump_service(transfer) {
-            return Some(format!("a dump needs its service, and {id} is stopped; start it"));
-        }
-        let is_final =
-            |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
-        if let Some(failure) = work.failure.as_ref().filter(is_final) {
-            return Some(failure.reason.clone());
-        }
-        // The restore of the volume on another machine must not wait for this.
-        if matches!(transfer.purpose, Purpose::Verify { .. }) {
-            return self.loss(transfer);
-        }
-        // The cluster may notice the loss only after a user has asked for the restore.
-        let lost =
-            self.loss(transfer).filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))?;
-        Some(match transfer.purpose {
-            Purpose::UseCopy => lost,
-            _ => format!("{lost}; restore again, and another node gets the data"),
-        })
+/// Why a transfer can never succeed.
+fn lasting_problem(view: &dyn ClusterView, transfer: &Transfer, work: &TransferWork) -> Option<String> {
+    let is_move = transfer.purpose == Purpose::Move;
+    let needs_volumes = (is_move || transfer.volumes.iter().any(|volume| volume.role.is_some()))
+        && transfer.phase != Phase::Storing
+        && transfer.purpose != Purpose::RemoveCopy
+        && !transfer.backs_up_old_copy();
+    let is_removed =
+        |name: &String| !view.state().volumes().contains_key(name) && reservation_of(view, name).is_none();
+    if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
+        return Some(format!("{name} was removed meanwhile"));
     }
+    if is_move && transfer.volumes.iter().any(|volume| is_abandoned_volume(view, volume)) {
+        return Some(format!("the data on {} was given up meanwhile", transfer.from.name));
+    }
+    let unfit = |volume: &Volume| match transfer.purpose {
+        Purpose::Move => choice_problem(view, &volume.name),
+        Purpose::Backup { .. } if !volume.is_old_copy => backup_source_problem(view, &volume.name),
+        _ => None,
+    };
+    if let Some(problem) =
+        transfer.volumes.iter().filter(|_| transfer.phase == Phase::Copying).find_map(unfit)
+    {
+        return Some(problem);
+    }
+    if let Some(id) = stopped_dump_service(view, transfer) {
+        return Some(format!("a dump needs its service, and {id} is stopped; start it"));
+    }
+    let is_final =
+        |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
+    if let Some(failure) = work.failure.as_ref().filter(is_final) {
+        return Some(failure.reason.clone());
+    }
+    // The restore of the volume on another machine must not wait for this.
+    if matches!(transfer.purpose, Purpose::Verify { .. }) {
+        return unreachable_machine_problem(view, transfer);
+    }
+    // The cluster may notice the loss only after a user has asked for the restore.
+    let lost = unreachable_machine_problem(view, transfer)
+        .filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))?;
+    Some(match transfer.purpose {
+        Purpose::UseCopy => lost,
+        _ => format!("{lost}; restore again, and another node gets the data"),
+    })
+}
 
-    /// Ends the transfer or its attempt, if it cannot go on.
-    fn give_up(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
-        let fail = |problem: String| self.end_transfer(transfer, Phase::Failed, Some(&problem), now.wall);
-        if let Some(problem) = self.lasting_problem(transfer, work) {
-            return Some(fail(problem));
-        }
-        if self.has_lost_its_services(transfer) {
-            return Some(self.end_transfer(
-                transfer,
-                Phase::Cancelled,
-                Some("its service was removed"),
-                now.wall,
-            ));
-        }
-        let stalled = now.mono.since(work.advanced_at);
-        if matches!(transfer.purpose, Purpose::Verify { .. })
-            && work.progress.is_none()
-            && work.broken_attempts == 0
-            && stalled >= SILENT_VERIFICATION_TIMEOUT
-        {
-            return Some(fail(
-                work.failure_reason().unwrap_or_else(|| "the store does not answer".to_owned()),
-            ));
-        }
-        let lost = self.loss(transfer);
-        let patience = if work.failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
-        let is_interrupted = lost.is_some() || stalled >= patience;
-        let problem =
-            lost.or_else(|| work.failure_reason()).unwrap_or_else(|| "the copy makes no progress".to_owned());
-        let is_joint = self.records().joint_numbers(transfer.number).is_some();
-        match transfer.phase {
-            // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
-            Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
-                let is_late = stalled >= STOPPED_STALL_TIMEOUT || self.nodes().has_left(&transfer.to);
-                is_late.then(|| fail(format!("the services keep their data, because {problem}")))
-            }
-            // Another attempt would leave the phase of the other transfers.
-            Phase::Finishing if is_joint && is_interrupted => {
-                Some(fail(format!("the services keep their data, because {problem}")))
-            }
-            Phase::Finishing if transfer.holds_services() && is_interrupted => {
-                Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
-                    true => self.restart_transfer(transfer, now.wall),
-                    false => fail(format!(
-                        "the services have stopped {MAX_INTERRUPTIONS} times in vain, the last time because {problem}"
-                    )),
-                })
-            }
-            _ => (stalled >= STALL_TIMEOUT).then(|| {
-                fail(format!("nothing has happened for {} minutes: {problem}", STALL_TIMEOUT.as_secs() / 60))
-            }),
-        }
+/// Ends the transfer or its attempt, if it cannot go on.
+fn abort_if_stuck(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    work: &TransferWork,
+    now: Now,
+) -> Option<RecordsDraft> {
+    let fail = |problem: String| end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall);
+    if let Some(problem) = lasting_problem(view, transfer, work) {
+        return Some(fail(problem));
     }
+    if has_lost_its_services(view, transfer) {
+        return Some(end_transfer(
+            view,
+            transfer,
+            Phase::Cancelled,
+            Some("its service was removed"),
+            now.wall,
+        ));
+    }
+    let stalled = now.mono.since(work.advanced_at);
+    if matches!(transfer.purpose, Purpose::Verify { .. })
+        && work.progress.is_none()
+        && work.broken_attempts == 0
+        && stalled >= SILENT_VERIFICATION_TIMEOUT
+    {
+        return Some(fail(work.failure_reason().unwrap_or_else(|| "the store does not answer".to_owned())));
+    }
+    let lost = unreachable_machine_problem(view, transfer);
+    let patience = if work.failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
+    let is_interrupted = lost.is_some() || stalled >= patience;
+    let problem =
+        lost.or_else(|| work.failure_reason()).unwrap_or_else(|| "the copy makes no progress".to_owned());
+    let is_joint = view.records().joint_numbers(transfer.number).is_some();
+    match transfer.phase {
+        // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
+        Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
+            let is_late = stalled >= STOPPED_STALL_TIMEOUT || view.nodes().has_left(&transfer.to);
+            is_late.then(|| fail(format!("the services keep their data, because {problem}")))
+        }
+        // Another attempt would leave the phase of the other transfers.
+        Phase::Finishing if is_joint && is_interrupted => {
+            Some(fail(format!("the services keep their data, because {problem}")))
+        }
+        Phase::Finishing if transfer.holds_services() && is_interrupted => {
+            Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
+                true => restart_transfer(view, transfer, now.wall),
+                false => fail(format!(
+                    "the services have stopped {MAX_INTERRUPTIONS} times in vain, the last time because {problem}"
+                )),
+            })
+        }
+        _ => (stalled >= STALL_TIMEOUT).then(|| {
+            fail(format!("nothing has happened for {} minutes: {problem}", STALL_TIMEOUT.as_secs() / 60))
+        }),
+    }
+}
 
-    /// Why a transfer fails if its services go on as they are now. `None` when they are healthy.
-    fn start_problem(&self, transfer: &Transfer) -> Option<String> {
-        let to = &transfer.to.name;
-        let minutes = START_TIMEOUT.as_secs() / 60;
-        if let Some(id) = self.unstarted_service(transfer) {
-            return Some(format!(
-                "the data is on {to} now, but {id} is not healthy after {minutes} minutes; `mesita explain {id}` says why"
-            ));
-        }
-        let problem = self.missing_primary(transfer)?;
-        Some(format!("all replicas have the data now, but after {minutes} minutes, {problem}"))
+/// Why a transfer fails if its services go on as they are now. `None` when they are healthy.
+fn start_problem(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> {
+    let to = &transfer.to.name;
+    let minutes = START_TIMEOUT.as_secs() / 60;
+    if let Some(id) = unstarted_service(view, transfer) {
+        return Some(format!(
+            "the data is on {to} now, but {id} is not healthy after {minutes} minutes; `mesita explain {id}` says why"
+        ));
     }
+    let problem = missing_primary(view, transfer)?;
+    Some(format!("all replicas have the data now, but after {minutes} minutes, {problem}"))
+}
 
-    pub(super) fn unstarted_service<'a>(&'a self, transfer: &'a Transfer) -> Option<&'a String> {
-        let users = self.users_of(transfer).filter(|status| !status.is_one_off());
-        let lacks_user = |id: &&String| {
-            // The other instances of an app with volumes for each may wait for anything.
-            let is_shared = self.app(id).is_some_and(|app| app.named_volumes().next().is_some());
-            // An instance counts as missing only when the registry has forgotten the one before.
-            let is_missing = self.missing_ignoring_delay(id) > 0
-                || self.has_unrecorded(id)
-                || self.statuses(id).any(|status| status.removal_proposed);
-            let mut others = self.other_volumes(id, &transfer.volumes);
-            let is_blocked = others
-                .any(|(name, machine)| machine.host != transfer.to.host || self.copy_hold(name).is_some());
-            is_missing
-                && !is_blocked
-                && (is_shared || self.users_of(transfer).all(|status| status.instance.app_id != **id))
-        };
-        users
-            .filter(|status| !status.is_ready)
-            .map(|status| &status.instance.app_id)
-            .next()
-            .or_else(|| transfer.services.iter().find(lacks_user))
-    }
+pub(super) fn unstarted_service<'a>(view: &'a dyn ClusterView, transfer: &'a Transfer) -> Option<&'a String> {
+    let users = instances_using(view, transfer).filter(|status| !status.is_one_off());
+    let lacks_user = |id: &&String| {
+        // The other instances of an app with volumes for each may wait for anything.
+        let is_shared = view.app(id).is_some_and(|app| app.named_volumes().next().is_some());
+        // An instance counts as missing only when the registry has forgotten the one before.
+        let is_missing = view.missing_instances(id) > 0
+            || view.has_unrecorded_launch(id)
+            || view.statuses(id).any(|status| status.removal_proposed);
+        let mut others = other_volumes(view, id, &transfer.volumes);
+        let is_blocked = others
+            .any(|(name, machine)| machine.host != transfer.to.host || copy_problem(view, name).is_some());
+        is_missing
+            && !is_blocked
+            && (is_shared || instances_using(view, transfer).all(|status| status.instance.app_id != **id))
+    };
+    users
+        .filter(|status| !status.is_ready)
+        .map(|status| &status.instance.app_id)
+        .next()
+        .or_else(|| transfer.services.iter().find(lacks_user))
 }

@@ -11,10 +11,12 @@ use mesita_definitions::OperationRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::copies::location_of;
+use super::machines::agent_named;
 use super::records::{Records, RecordsDraft, TRANSFER};
-use super::transfer_plan::refused;
+use super::transfer_plan::{begin_transfer, new_transfer, refused};
 use super::volume_groups::VolumeGroup;
-use crate::View;
+use crate::ClusterView;
 
 #[derive(Debug)]
 pub(super) struct UnreadableRecord {
@@ -99,39 +101,37 @@ impl Records {
     }
 }
 
-impl View {
-    /// The update that discards the unreadable records with this number, if there are some.
-    pub(super) fn discard_numbered_records(&self, number: u64) -> Option<RecordsDraft> {
-        let mut draft = RecordsDraft::new(self.state());
-        for key in self.records().unreadable.keys().filter(|key| number_in(key) == Some(number)) {
-            draft.update.records.push(OperationRecord { key: key.clone(), value: None });
-        }
-        if draft.has_changes() { Some(draft) } else { None }
+/// The update that discards the unreadable records with this number, if there are some.
+pub(super) fn discard_numbered_records(view: &dyn ClusterView, number: u64) -> Option<RecordsDraft> {
+    let mut draft = RecordsDraft::new(view.state());
+    for key in view.records().unreadable.keys().filter(|key| number_in(key) == Some(number)) {
+        draft.update.records.push(OperationRecord { key: key.clone(), value: None });
     }
+    if draft.has_changes() { Some(draft) } else { None }
+}
 
-    /// Discards the unreadable record of a volume. The nodes then report its copies anew.
-    pub(super) fn discard_volume_record(
-        &self,
-        name: &str,
-        node: &str,
-        now: Timestamp,
-    ) -> Result<(Transfer, RecordsDraft), MarathonError> {
-        let machine = self.agent_named(node)?.machine();
-        if let Some(home) = self.home(name).filter(|home| home.machine.host != machine.host)
-            && self.is_reachable(&home.machine.agent_id)
-        {
-            return refused(format!("{name} is on {}; name that node", home.machine.name));
-        }
-        let volumes = vec![Volume { name: name.to_owned(), ..Volume::default() }];
-        let group = VolumeGroup { volumes, ..VolumeGroup::default() };
-        let mut transfer = self.new_transfer(Purpose::UseCopy, group, machine.clone(), machine, now);
-        transfer.phase = Phase::Done;
-        transfer.ended = Some(transfer.started);
-        transfer.warnings.push(format!(
-            "the cluster forgets the backups of {name}, and the schedules that no service declares; the archives stay"
-        ));
-        let mut draft = self.begin_transfer(&transfer);
-        draft.update.records.push(OperationRecord { key: format!("{KEY_PREFIX}{name}"), value: None });
-        Ok((transfer, draft))
+/// Discards the unreadable record of a volume. The nodes then report its copies anew.
+pub(super) fn discard_volume_record(
+    view: &dyn ClusterView,
+    name: &str,
+    node: &str,
+    now: Timestamp,
+) -> Result<(Transfer, RecordsDraft), MarathonError> {
+    let machine = agent_named(view, node)?.machine();
+    if let Some(home) = location_of(view, name).filter(|home| home.machine.host != machine.host)
+        && view.is_reachable(&home.machine.agent_id)
+    {
+        return refused(format!("{name} is on {}; name that node", home.machine.name));
     }
+    let volumes = vec![Volume { name: name.to_owned(), ..Volume::default() }];
+    let group = VolumeGroup { volumes, ..VolumeGroup::default() };
+    let mut transfer = new_transfer(view, Purpose::UseCopy, group, machine.clone(), machine, now);
+    transfer.phase = Phase::Done;
+    transfer.ended = Some(transfer.started);
+    transfer.warnings.push(format!(
+        "the cluster forgets the backups of {name}, and the schedules that no service declares; the archives stay"
+    ));
+    let mut draft = begin_transfer(view, &transfer);
+    draft.update.records.push(OperationRecord { key: format!("{KEY_PREFIX}{name}"), value: None });
+    Ok((transfer, draft))
 }

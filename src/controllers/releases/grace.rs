@@ -8,7 +8,7 @@ use mesita_base::time::{Mono, seconds_capped};
 use mesita_definitions::{DeployClock, StoppingTasks, project_group};
 
 use super::progress::OpenRelease;
-use crate::{InstanceView, View};
+use crate::{AppsView, InstanceView};
 
 /// The time for which a release has waited for instances that use their grace periods, as far as this leader has seen it.
 #[derive(Debug)]
@@ -33,49 +33,46 @@ impl GraceTime {
     }
 }
 
-impl View {
-    /// The old and the surplus tasks that are ending, and for which the change of an app may wait: those of its project, or else
-    /// those of its deployments.
-    #[must_use]
-    pub fn stopping_tasks(&self, id: &str) -> StoppingTasks {
-        if let Some(project) = self.app(id).and_then(|app| app.definition.labels.get(PROJECT)) {
-            return self.stopping_tasks_of_project(project);
-        }
-        let deployments = self.state().deployments().values().map(|deployment| deployment.affected());
-        let ids: BTreeSet<&str> = deployments.filter(|ids| ids.contains(id)).flatten().collect();
-        self.stopping_tasks_of(ids.into_iter())
+/// The old and the surplus tasks that are ending, and for which the change of an app may wait: those of its project, or else
+/// those of its deployments.
+#[must_use]
+pub fn stopping_tasks(view: &dyn AppsView, id: &str) -> StoppingTasks {
+    if let Some(project) = view.app(id).and_then(|app| app.definition.labels.get(PROJECT)) {
+        return stopping_tasks_of_project(view, project);
     }
+    let deployments = view.state().deployments().values().map(|deployment| deployment.affected());
+    let ids: BTreeSet<&str> = deployments.filter(|ids| ids.contains(id)).flatten().collect();
+    stopping_tasks_of(view, ids.into_iter())
+}
 
-    /// The stopping tasks of a release's project, with the grace periods that the release gives them.
-    pub(super) fn stopping_tasks_of_release(&self, release: &OpenRelease) -> StoppingTasks {
-        let mut stopping = self.stopping_tasks_of_project(&release.project);
-        if let Some(seconds) = release.order.stop_timeout_seconds {
-            stopping.values_mut().for_each(|grace_seconds| *grace_seconds = seconds.into());
-        }
-        stopping
+/// The stopping tasks of a release's project, with the grace periods that the release gives them.
+pub(super) fn stopping_tasks_of_release(view: &dyn AppsView, release: &OpenRelease) -> StoppingTasks {
+    let mut stopping = stopping_tasks_of_project(view, &release.project);
+    if let Some(seconds) = release.order.stop_timeout_seconds {
+        stopping.values_mut().for_each(|grace_seconds| *grace_seconds = seconds.into());
     }
+    stopping
+}
 
-    fn stopping_tasks_of_project(&self, project: &str) -> StoppingTasks {
-        self.stopping_tasks_of(self.apps_in(&project_group(project)))
-    }
+fn stopping_tasks_of_project(view: &dyn AppsView, project: &str) -> StoppingTasks {
+    stopping_tasks_of(view, view.apps_in(&project_group(project)))
+}
 
-    fn stopping_tasks_of<'a>(&self, ids: impl Iterator<Item = &'a str>) -> StoppingTasks {
-        let mut stopping = StoppingTasks::new();
-        for id in ids {
-            let staying = self.statuses(id).filter(|one| !one.killing && !one.removal_proposed).count();
-            let has_surplus = self.app(id).is_none_or(|app| staying >= app.instances());
-            // A new task that ends because it is unhealthy speaks against the change, so its time counts.
-            let is_unwanted =
-                |one: &InstanceView<'_>| has_surplus || Some(one.instance.version_ns) < self.config_ns(id);
-            let is_ending = |one: &InstanceView<'_>| {
-                one.killing && !one.is_over && !one.is_unreachable && !one.is_one_off()
-            };
-            for status in self.statuses(id).filter(is_ending).filter(is_unwanted) {
-                let seconds = status.app.and_then(|app| app.definition.task_kill_grace_period_seconds);
-                let grace_period = seconds_capped(seconds.unwrap_or(0.0), Duration::MAX);
-                stopping.insert(status.instance.task_id.clone(), grace_period.as_secs());
-            }
+fn stopping_tasks_of<'a>(view: &dyn AppsView, ids: impl Iterator<Item = &'a str>) -> StoppingTasks {
+    let mut stopping = StoppingTasks::new();
+    for id in ids {
+        let staying = view.statuses(id).filter(|one| !one.killing && !one.removal_proposed).count();
+        let has_surplus = view.app(id).is_none_or(|app| staying >= app.instances());
+        // A new task that ends because it is unhealthy speaks against the change, so its time counts.
+        let is_unwanted =
+            |one: &InstanceView<'_>| has_surplus || Some(one.instance.version_ns) < view.config_ns(id);
+        let is_ending =
+            |one: &InstanceView<'_>| one.killing && !one.is_over && !one.is_unreachable && !one.is_one_off();
+        for status in view.statuses(id).filter(is_ending).filter(is_unwanted) {
+            let seconds = status.app.and_then(|app| app.definition.task_kill_grace_period_seconds);
+            let grace_period = seconds_capped(seconds.unwrap_or(0.0), Duration::MAX);
+            stopping.insert(status.instance.task_id.clone(), grace_period.as_secs());
         }
-        stopping
     }
+    stopping
 }

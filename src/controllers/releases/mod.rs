@@ -36,7 +36,10 @@ mod status;
 mod verdict;
 
 pub use containers::container_name;
+pub use grace::stopping_tasks;
 pub use inputs::{InputsVerdict, RestoredService, kept_images, restored_services};
 pub use ordering::contested_port;
-pub use planning::PlannedRelease;
+pub use planning::{PlannedRelease, plan_release};
 pub use progress::{OpenRelease, Releases};
+pub use status::{one_off_app, project_names, project_status};
+pub use verdict::app_failure;

@@ -12,10 +12,12 @@ use mesita_base::time::{Mono, Now};
 use mesita_definitions::{AppSpec, DeployClock};
 
 use super::containers::name_of;
+use super::grace::stopping_tasks_of_release;
 use super::history::{differences, recorded_services};
 use super::planning::ReleaseDraft;
 use super::progress::{OpenRelease, Releases};
-use crate::View;
+use super::verdict::{app_failure, has_reached};
+use crate::ReleasesView;
 
 /// Time in which the services of a monitored release must become healthy, unless the request names one.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -66,7 +68,7 @@ impl Releases {
     /// Turns the verdict that the tasks of a release justify at this moment into the one that its monitoring allows.
     pub(super) fn monitored(
         &mut self,
-        view: &View,
+        view: &dyn ReleasesView,
         release: &OpenRelease,
         verdict: Option<Verdict>,
         now: Now,
@@ -83,7 +85,7 @@ impl Releases {
         let clock = self.clocks.entry(release.key()).or_insert_with(new);
         let mut is_stable = true;
         for (id, period_ms) in &monitoring.periods_ms {
-            if !view.has_reached(id, release.order.goal, now) {
+            if !has_reached(view, id, release.order.goal, now) {
                 clock.healthy_since.remove(id);
                 is_stable = false;
                 continue;
@@ -98,25 +100,28 @@ impl Releases {
         if std::mem::replace(&mut clock.was_ready, verdict.is_some()) {
             clock.waited.skip_to(now.mono);
         }
-        let stopping = view.stopping_tasks_of_release(release);
+        let stopping = stopping_tasks_of_release(view, release);
         let is_late = clock.waited.read(&stopping, now.mono) >= timeout;
         match verdict {
-            None if is_late => Some(Verdict::Failed(view.timeout_failure(release, timeout, now))),
+            None if is_late => Some(Verdict::Failed(timeout_failure(view, release, timeout, now))),
             verdict => verdict.filter(|_| is_stable),
         }
     }
 }
 
-impl View {
-    fn timeout_failure(&self, release: &OpenRelease, timeout: Duration, now: Now) -> ReleaseFailure {
-        let order = &release.order;
-        let late = || order.started.iter().filter(|id| !self.has_reached(id, order.goal, now));
-        // Services that only wait for another one are not to blame.
-        let is_first = |id: &&String| !self.waits_for_others(id);
-        let id = late().find(is_first).or_else(|| late().next()).or_else(|| order.removed.first());
-        let id = id.map_or("", String::as_str);
-        let reason = self.reasons(id, now.mono).pop().map(|reason| format!("; {reason}")).unwrap_or_default();
-        let message = format!("it is not ready after {} s{reason}", timeout.as_secs());
-        self.failure(id, None, FailureCause::TimedOut, message)
-    }
+fn timeout_failure(
+    view: &dyn ReleasesView,
+    release: &OpenRelease,
+    timeout: Duration,
+    now: Now,
+) -> ReleaseFailure {
+    let order = &release.order;
+    let late = || order.started.iter().filter(|id| !has_reached(view, id, order.goal, now));
+    // Services that only wait for another one are not to blame.
+    let is_first = |id: &&String| !view.waits_for_others(id);
+    let id = late().find(is_first).or_else(|| late().next()).or_else(|| order.removed.first());
+    let id = id.map_or("", String::as_str);
+    let reason = view.reasons(id, now.mono).pop().map(|reason| format!("; {reason}")).unwrap_or_default();
+    let message = format!("it is not ready after {} s{reason}", timeout.as_secs());
+    app_failure(view, id, None, FailureCause::TimedOut, message)
 }

@@ -18,7 +18,8 @@ use mesita_definitions::{
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
 use super::progress::{OpenRelease, Releases};
-use crate::{Command, InstanceView, Turn, View};
+use crate::replicas::has_outdated_task;
+use crate::{AppsView, Command, Context, InstanceView, ReleasesView};
 
 /// Time for which services that wait for each other's ports may find free ones on other machines.
 const PORT_SEARCH_TIME: Duration = Duration::from_secs(2);
@@ -117,7 +118,7 @@ impl ReleaseDraft<'_> {
         let mut services = self.started_services();
         services.retain(|app| {
             let id = app.id();
-            self.is_renewed(id) || self.view.unstarted(id).is_some() || self.view.has_outdated_task(id)
+            self.is_renewed(id) || self.view.unstarted(id).is_some() || has_outdated_task(self.view, id)
         });
         services
     }
@@ -203,58 +204,60 @@ fn in_order(steps: Vec<Vec<Action>>, waits: &[Wait]) -> Vec<Vec<Action>> {
     steps.into_values().collect()
 }
 
-impl View {
-    /// The instances of earlier configurations of one service that have a port which another one needs now.
-    fn port_holders<'a>(
-        &'a self,
-        other: &str,
-        app: &'a AppSpec,
-    ) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
-        let config_ns = self.config_ns(other);
-        self.statuses(other).filter(move |status| {
-            Some(status.instance.version_ns) < config_ns
-                && !status.is_over
-                && status.app.is_some_and(|old| contested_port(old, app).is_some())
-        })
-    }
+/// The instances of earlier configurations of one service that have a port which another one needs now.
+fn port_holders<'a>(
+    view: &'a dyn AppsView,
+    other: &str,
+    app: &'a AppSpec,
+) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
+    let config_ns = view.config_ns(other);
+    view.statuses(other).filter(move |status| {
+        Some(status.instance.version_ns) < config_ns
+            && !status.is_over
+            && status.app.is_some_and(|old| contested_port(old, app).is_some())
+    })
+}
 
-    /// The waits for ports among those services of a release that lack instances, and neither start nor end one.
-    fn port_waits(&self, release: &OpenRelease) -> Vec<Wait> {
-        let is_stalled = |app: &&AppSpec| {
-            let id = app.id();
-            let config_ns = self.config_ns(app.id());
-            let is_busy = |status: InstanceView<'_>| {
-                let is_new = Some(status.instance.version_ns) >= config_ns;
-                status.killing || is_new && !status.is_healthy_or_completed
-            };
-            app.fixed_ports().next().is_some()
-                && self.missing_ignoring_delay(id) > 0
-                && !self.waits_for_others(id)
-                && !self.is_delayed(id)
-                && !self.has_unrecorded(id)
-                && !self.statuses(id).any(is_busy)
+/// The waits for ports among those services of a release that lack instances, and neither start nor end one.
+fn port_waits(view: &dyn ReleasesView, release: &OpenRelease) -> Vec<Wait> {
+    let is_stalled = |app: &&AppSpec| {
+        let id = app.id();
+        let config_ns = view.config_ns(app.id());
+        let is_busy = |status: InstanceView<'_>| {
+            let is_new = Some(status.instance.version_ns) >= config_ns;
+            status.killing || is_new && !status.is_healthy_or_completed
         };
-        let services = release.order.started.iter().filter_map(|id| self.app(id));
-        let stalled: Vec<&AppSpec> = services.filter(is_stalled).collect();
-        let mut waits = Vec::new();
-        for app in &stalled {
-            for other in stalled.iter().filter(|other| other.id() != app.id()) {
-                let port = self.port_holders(other.id(), app).find_map(|one| contested_port(one.app?, app));
-                let service = app.id().to_owned();
-                let other = other.id().to_owned();
-                waits.extend(port.map(|port| Wait { service, other, cause: WaitCause::Port(port) }));
-            }
+        app.fixed_ports().next().is_some()
+            && view.missing_instances(id) > 0
+            && !view.waits_for_others(id)
+            && !view.is_delayed(id)
+            && !view.has_unrecorded_launch(id)
+            && !view.statuses(id).any(is_busy)
+    };
+    let services = release.order.started.iter().filter_map(|id| view.app(id));
+    let stalled: Vec<&AppSpec> = services.filter(is_stalled).collect();
+    let mut waits = Vec::new();
+    for app in &stalled {
+        for other in stalled.iter().filter(|other| other.id() != app.id()) {
+            let port = port_holders(view, other.id(), app).find_map(|one| contested_port(one.app?, app));
+            let service = app.id().to_owned();
+            let other = other.id().to_owned();
+            waits.extend(port.map(|port| Wait { service, other, cause: WaitCause::Port(port) }));
         }
-        waits
     }
+    waits
 }
 
 impl Releases {
     /// Ends one old instance of each service in a circle of services that wait for each other's ports.
-    pub(super) fn free_swapped_ports(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) {
-        let view = turn.view;
-        let now = turn.now.mono;
-        let waits = view.port_waits(release);
+    pub(super) fn free_swapped_ports(
+        &mut self,
+        view: &dyn ReleasesView,
+        context: &mut Context,
+        release: &OpenRelease,
+    ) {
+        let now = context.now.mono;
+        let waits = port_waits(view, release);
         let in_circles: Vec<&Wait> = waits.iter().filter(|wait| circle(wait, &waits).is_some()).collect();
         if in_circles.is_empty() {
             self.port_swaps.remove(&release.key());
@@ -264,8 +267,8 @@ impl Releases {
             return;
         }
         for wait in in_circles {
-            let holder = view.app(&wait.service).and_then(|app| view.port_holders(&wait.other, app).next());
-            turn.commands.extend(holder.map(|status| Command::Kill(Arc::clone(status.instance))));
+            let holder = view.app(&wait.service).and_then(|app| port_holders(view, &wait.other, app).next());
+            context.commands.extend(holder.map(|status| Command::Kill(Arc::clone(status.instance))));
         }
     }
 }

@@ -19,7 +19,8 @@ use mesita_definitions::{
 use serde_json::json;
 
 use super::containers::{is_one_off, name_of, scale_of, service_id};
-use crate::{View, plan};
+use crate::operations::{backup_warnings, check_declared_dumps};
+use crate::{ReleasesView, plan};
 
 /// Number of releases of one project that may be without a verdict. More are refused.
 const MAX_OPEN_RELEASES: usize = 500;
@@ -35,7 +36,7 @@ pub struct PlannedRelease {
 
 /// Collects the parts of a release.
 pub(super) struct ReleaseDraft<'a> {
-    pub(super) view: &'a View,
+    pub(super) view: &'a dyn ReleasesView,
     pub(super) state: &'a State,
     pub(super) project: &'a str,
     now: Timestamp,
@@ -54,64 +55,62 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) survivors: Vec<Arc<Instance>>,
 }
 
-impl View {
-    /// Plans a change of a project. `state` may be newer than the one that the framework has processed. The apps of an
-    /// [`Apply`] must be valid and in canonical form.
-    ///
-    /// # Errors
-    /// The project does not exist, is being deleted, or the apps do not belong to it or do not fit together.
-    /// Another service has one of their routes or ports.
-    pub fn plan_release(
-        &self,
-        state: &State,
-        project: &str,
-        change: &ProjectChange,
-        author: &str,
-        deployment_id: String,
-        now: Timestamp,
-    ) -> Result<PlannedRelease, MarathonError> {
-        check_name(project)?;
-        let (apps, newest) = self.definitions_in(state);
-        let newest = newest.max(state.groups().newest_change().map_or(0, Timestamp::nanos));
-        // Versions have milliseconds, as `/v2` shows them, and are later than all existing ones.
-        let version_ns = (now.nanos() / 1_000_000 * 1_000_000).max(newest + 1_000_000);
-        let (versions, actions, warnings) = Default::default();
-        let (before, order) =
-            (apps.clone(), ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() });
-        let mut draft = ReleaseDraft {
-            view: self,
-            state,
-            project,
-            now,
-            version_ns,
-            before,
-            apps,
-            versions,
-            order,
-            actions,
-            warnings,
-            route_sources: BTreeMap::new(),
-            survivors: Vec::new(),
-        };
-        draft.check_turn(change)?;
-        match change {
-            ProjectChange::Apply(apply) => draft.apply(apply)?,
-            ProjectChange::Start(selection) => {
-                draft.start(selection, Operation::Start);
-                draft.restore_removed(selection)?;
-            }
-            ProjectChange::Restart(selection) => draft.start(selection, Operation::Restart),
-            ProjectChange::Stop(selection) => draft.stop(selection),
-            ProjectChange::Remove(removal) => draft.remove_selected(removal, Operation::Remove),
-            ProjectChange::Delete(removal) => draft.remove_selected(removal, Operation::Delete),
-            ProjectChange::Rollback(rollback) => draft.roll_back(rollback)?,
+/// Plans a change of a project. `state` may be newer than the one that the framework has processed. The apps of an
+/// [`Apply`] must be valid and in canonical form.
+///
+/// # Errors
+/// The project does not exist, is being deleted, or the apps do not belong to it or do not fit together.
+/// Another service has one of their routes or ports.
+pub fn plan_release(
+    view: &dyn ReleasesView,
+    state: &State,
+    project: &str,
+    change: &ProjectChange,
+    author: &str,
+    deployment_id: String,
+    now: Timestamp,
+) -> Result<PlannedRelease, MarathonError> {
+    check_name(project)?;
+    let (apps, newest) = view.definitions_in(state);
+    let newest = newest.max(state.groups().newest_change().map_or(0, Timestamp::nanos));
+    // Versions have milliseconds, as `/v2` shows them, and are later than all existing ones.
+    let version_ns = (now.nanos() / 1_000_000 * 1_000_000).max(newest + 1_000_000);
+    let (versions, actions, warnings) = Default::default();
+    let (before, order) =
+        (apps.clone(), ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() });
+    let mut draft = ReleaseDraft {
+        view,
+        state,
+        project,
+        now,
+        version_ns,
+        before,
+        apps,
+        versions,
+        order,
+        actions,
+        warnings,
+        route_sources: BTreeMap::new(),
+        survivors: Vec::new(),
+    };
+    draft.check_turn(change)?;
+    match change {
+        ProjectChange::Apply(apply) => draft.apply(apply)?,
+        ProjectChange::Start(selection) => {
+            draft.start(selection, Operation::Start);
+            draft.restore_removed(selection)?;
         }
-        draft.assign_routes()?;
-        draft.check_ports()?;
-        draft.warn_of_left_volumes();
-        let acts_as_compose = matches!(change, ProjectChange::Apply(apply) if apply.stops_first);
-        draft.finish(deployment_id, acts_as_compose)
+        ProjectChange::Restart(selection) => draft.start(selection, Operation::Restart),
+        ProjectChange::Stop(selection) => draft.stop(selection),
+        ProjectChange::Remove(removal) => draft.remove_selected(removal, Operation::Remove),
+        ProjectChange::Delete(removal) => draft.remove_selected(removal, Operation::Delete),
+        ProjectChange::Rollback(rollback) => draft.roll_back(rollback)?,
     }
+    draft.assign_routes()?;
+    draft.check_ports()?;
+    draft.warn_of_left_volumes();
+    let acts_as_compose = matches!(change, ProjectChange::Apply(apply) if apply.stops_first);
+    draft.finish(deployment_id, acts_as_compose)
 }
 
 impl ReleaseDraft<'_> {
@@ -184,7 +183,7 @@ impl ReleaseDraft<'_> {
             if let Some(source) = app.labels.remove(TAKES_ROUTES_FROM) {
                 self.route_sources.insert(id.clone(), source);
             }
-            self.warnings.extend(self.view.backup_warnings(&app));
+            self.warnings.extend(backup_warnings(self.view, &app));
             if !self.order.started.insert(id.clone()) {
                 return Err(MarathonError::BadRequest(format!(
                     "the request lists the app {id} twice; list it once"
@@ -210,7 +209,7 @@ impl ReleaseDraft<'_> {
                 self.remove(&app);
             }
         }
-        self.warnings.extend(self.view.check_declared_dumps(&self.services())?);
+        self.warnings.extend(check_declared_dumps(self.view, &self.services())?);
         // Docker Compose leaves the services alone that the user has not selected.
         self.restart_followers(replaced, apply.stops_first);
         self.order.monitoring = self.monitoring(apply);

@@ -11,8 +11,8 @@ use mesita_base::time::{Mono, seconds_capped};
 use mesita_definitions::AppSpec;
 
 use super::progress::{OpenRelease, Releases};
-use crate::View;
-use crate::replicas::has_primary;
+use crate::replicas::{has_primary, primary_problem, replicas_of, role_of};
+use crate::{AppsView, ReleasesView};
 
 /// Time that healthy replicas get to elect a primary. Patroni and Sentinel notice its loss after 30 s by default.
 const MIN_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ impl Releases {
     /// Turns the verdict on the tasks of a release into the one that the roles of its replicas allow.
     pub(super) fn with_primaries(
         &mut self,
-        view: &View,
+        view: &dyn ReleasesView,
         release: &OpenRelease,
         verdict: Option<Verdict>,
         now: Mono,
@@ -69,7 +69,7 @@ impl Releases {
         let new = ElectionClock { healthy_since: now, elected_since: None };
         let clock = self.elections.entry(release.key()).or_insert(new);
         for app in services.values() {
-            let Some(problem) = view.primary_problem(app) else { continue };
+            let Some(problem) = primary_problem(view, app) else { continue };
             clock.elected_since = None;
             let timeout = election_timeout(app, release);
             if now.since(clock.healthy_since) < timeout {
@@ -78,24 +78,22 @@ impl Releases {
             return Some(service_failure(app, format!("after {} s, {problem}", timeout.as_secs())));
         }
         let elected = now.since(*clock.elected_since.get_or_insert(now));
-        verdict.filter(|_| services.values().all(|app| elected >= view.time_for_reports(app, release)))
+        verdict.filter(|_| services.values().all(|app| elected >= time_for_reports(view, app, release)))
     }
 }
 
-impl View {
-    /// Time in which all replicas of a service report their present roles. Zero if the release has started none of them.
-    fn time_for_reports(&self, app: &AppSpec, release: &OpenRelease) -> Duration {
-        let mut replicas = self.replicas(app.id());
-        replicas.retain(|replica| replica.instances() > 0);
-        let mut statuses = replicas.iter().flat_map(|replica| self.statuses(replica.id()));
-        let has_new_task = statuses.any(|one| one.started.is_none_or(|time| time.nanos() >= release.time_ns));
-        let Some(check) = app.definition.check.as_ref().filter(|_| has_new_task) else {
-            return Duration::ZERO;
-        };
-        let mut seconds = check.interval_seconds;
-        if replicas.iter().any(|replica| self.role_of(replica.id()).is_none()) {
-            seconds += check.timeout_seconds;
-        }
-        seconds_capped(seconds, MAX_WAIT) + REPORT_TIME
+/// Time in which all replicas of a service report their present roles. Zero if the release has started none of them.
+fn time_for_reports(view: &dyn AppsView, app: &AppSpec, release: &OpenRelease) -> Duration {
+    let mut replicas = replicas_of(view, app.id());
+    replicas.retain(|replica| replica.instances() > 0);
+    let mut statuses = replicas.iter().flat_map(|replica| view.statuses(replica.id()));
+    let has_new_task = statuses.any(|one| one.started.is_none_or(|time| time.nanos() >= release.time_ns));
+    let Some(check) = app.definition.check.as_ref().filter(|_| has_new_task) else {
+        return Duration::ZERO;
+    };
+    let mut seconds = check.interval_seconds;
+    if replicas.iter().any(|replica| role_of(view, replica.id()).is_none()) {
+        seconds += check.timeout_seconds;
     }
+    seconds_capped(seconds, MAX_WAIT) + REPORT_TIME
 }

@@ -12,7 +12,8 @@ use mesita_base::time::{Mono, Now};
 
 use super::planning::ReleaseDraft;
 use super::progress::OpenRelease;
-use crate::View;
+use super::verdict::{app_failure, has_reached, task_verdict};
+use crate::ReleasesView;
 
 /// Time in which a release can remove what has blocked a service before it, such as a missing image.
 const BLOCKED_GRACE: Duration = Duration::from_millis(1_500);
@@ -49,26 +50,26 @@ impl ReleaseDraft<'_> {
 }
 
 impl Probation {
-    pub(super) fn new(services: &View, release: &OpenRelease, now: Mono) -> Self {
-        let ends_before = end_counts(services, release.order.started.iter(), now);
+    pub(super) fn new(view: &dyn ReleasesView, release: &OpenRelease, now: Mono) -> Self {
+        let ends_before = end_counts(view, release.order.started.iter(), now);
         Self { opened: now, ends_before, ends_when_all_ran: BTreeMap::new(), crashes: 0, end: None }
     }
 
     /// The verdict on a release whose services have these periods of probation. `None` while it is open.
     pub(super) fn verdict(
         &mut self,
-        services: &View,
+        view: &dyn ReleasesView,
         release: &OpenRelease,
         periods_ms: &BTreeMap<String, u64>,
         now: Now,
     ) -> Option<Verdict> {
         self.end = None;
-        let all_run = match services.verdict(release, &self.ends_before, now) {
+        let all_run = match task_verdict(view, release, &self.ends_before, now) {
             Some(Verdict::Succeeded) => true,
             None => false,
             ended => return ended,
         };
-        let ends = end_counts(services, periods_ms.keys(), now.mono);
+        let ends = end_counts(view, periods_ms.keys(), now.mono);
         let has_ended_since =
             |then: &BTreeMap<String, u32>, id: &String| then.get(id).is_some_and(|count| ends[id] > *count);
         if let Some(id) = ends.keys().find(|id| has_ended_since(&self.ends_when_all_ran, id)) {
@@ -76,17 +77,17 @@ impl Probation {
             self.crashes += 1;
             if self.crashes >= MAX_EARLY_CRASHES {
                 let message = CRASH_LOOP.to_owned();
-                return Some(Verdict::Failed(services.failure(id, None, FailureCause::CrashLoop, message)));
+                return Some(Verdict::Failed(app_failure(view, id, None, FailureCause::CrashLoop, message)));
             }
         }
         if !all_run {
-            return blocked(services, release, now).filter(|_| now.mono.since(self.opened) >= BLOCKED_GRACE);
+            return blocked(view, release, now).filter(|_| now.mono.since(self.opened) >= BLOCKED_GRACE);
         }
         for (id, period_ms) in periods_ms {
             let least =
                 if has_ended_since(&self.ends_before, id) { MIN_RUN_AFTER_CRASH } else { Duration::ZERO };
             let period = Duration::from_millis(*period_ms).max(least);
-            let running = services.statuses(id).filter(|status| status.instance.end.is_none());
+            let running = view.statuses(id).filter(|status| status.instance.end.is_none());
             let last_start = running.map(|status| status.running_since.unwrap_or(self.opened)).max();
             self.end =
                 self.end.max(last_start.map(|start| start.after(period)).filter(|end| *end > now.mono));
@@ -97,19 +98,17 @@ impl Probation {
 }
 
 fn end_counts<'a>(
-    services: &View,
+    view: &dyn ReleasesView,
     ids: impl Iterator<Item = &'a String>,
     now: Mono,
 ) -> BTreeMap<String, u32> {
-    ids.map(|id| (id.clone(), services.recent_end_count(id, now))).collect()
+    ids.map(|id| (id.clone(), view.recent_end_count(id, now))).collect()
 }
 
 /// The failure of a service that cannot start until the user acts.
-fn blocked(services: &View, release: &OpenRelease, now: Now) -> Option<Verdict> {
-    release.order.started.iter().filter(|id| !services.has_reached(id, release.order.goal, now)).find_map(
-        |id| {
-            let reason = services.blocked(id, now.mono)?;
-            Some(Verdict::Failed(services.failure(id, None, FailureCause::NotStarted, reason)))
-        },
-    )
+fn blocked(view: &dyn ReleasesView, release: &OpenRelease, now: Now) -> Option<Verdict> {
+    release.order.started.iter().filter(|id| !has_reached(view, id, release.order.goal, now)).find_map(|id| {
+        let reason = view.blocked(id, now.mono)?;
+        Some(Verdict::Failed(app_failure(view, id, None, FailureCause::NotStarted, reason)))
+    })
 }

@@ -11,7 +11,7 @@ use mesita_definitions::{AppSpec, EndRelease, Plan, ProjectRecord, ReleaseOrder,
 use serde_json::json;
 
 use super::containers::{is_create_only, is_one_off, scale_of};
-use super::grace::GraceTime;
+use super::grace::{GraceTime, stopping_tasks_of_release};
 use super::inputs::InputsVerdict;
 use super::monitoring::MonitorClock;
 use super::primaries::ElectionClock;
@@ -19,8 +19,9 @@ use super::probation::Probation;
 use super::pruning::Pruning;
 use super::rollback::{RollbackCheck, RollbackStep, roll_back_failure};
 use super::scale_in::RemovalClock;
+use super::verdict::task_verdict;
 use crate::command::Proposal;
-use crate::{Turn, View, plan};
+use crate::{AppsView, Context, ReleasesView, plan};
 
 /// Interval at which the framework looks at unfinished work of projects even if nothing happens.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -170,18 +171,18 @@ impl Releases {
     }
 
     /// Proposes the verdict on a release if it is reached.
-    pub fn advance(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) {
-        let (view, now) = (turn.view, turn.now);
+    pub fn advance(&mut self, view: &dyn ReleasesView, context: &mut Context, release: &OpenRelease) {
+        let now = context.now;
         if let Some(check) = self.rollback_checks.get(&release.key()) {
             // A rollback must not undo a release that has come during the check.
-            let verdict = match view.verdict(release, &BTreeMap::new(), now) {
+            let verdict = match task_verdict(view, release, &BTreeMap::new(), now) {
                 Some(Verdict::Superseded) => Verdict::Superseded,
                 _ => Verdict::Failed(check.failure.clone()),
             };
-            return self.end_release(turn, release, verdict);
+            return self.end_release(view, context, release, verdict);
         }
         let grace_time = self.grace_times.entry(release.key()).or_insert_with(|| GraceTime::new(now.mono));
-        grace_time.update(&view.stopping_tasks_of_release(release), now.mono);
+        grace_time.update(&stopping_tasks_of_release(view, release), now.mono);
         let verdict = match &release.order.probation_ms {
             Some(periods_ms) => {
                 let new = || Probation::new(view, release, now.mono);
@@ -190,30 +191,30 @@ impl Releases {
                     .or_insert_with(new)
                     .verdict(view, release, periods_ms, now)
             }
-            None => view.verdict(release, &BTreeMap::new(), now),
+            None => task_verdict(view, release, &BTreeMap::new(), now),
         };
         if verdict.is_none() {
-            self.free_swapped_ports(turn, release);
+            self.free_swapped_ports(view, context, release);
         }
         let verdict = self.monitored(view, release, verdict, now);
-        let verdict = self.after_scale_in(turn, release, verdict);
+        let verdict = self.after_scale_in(view, context, release, verdict);
         let verdict = self.with_primaries(view, release, verdict, now.mono);
-        let verdict = match self.after_removals(turn, release, verdict) {
+        let verdict = match self.after_removals(view, context, release, verdict) {
             Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
-                self.pruning.prune_for(turn, release)
+                self.pruning.prune_for(view, context, release)
             }
             verdict => verdict,
         };
         if let Some(verdict) = verdict {
-            self.end_release(turn, release, verdict);
+            self.end_release(view, context, release, verdict);
         }
     }
 
     /// Does what projects wait for apart from their releases.
-    pub fn end_check(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now.mono;
-        self.pruning.prune_requested(turn, |group| self.open.keys().all(|(busy, _)| busy != group));
-        self.end_one_offs(turn);
+    pub fn end_check(&mut self, view: &dyn ReleasesView, context: &mut Context) {
+        let now = context.now.mono;
+        self.pruning.prune_requested(view, context, |group| self.open.keys().all(|(busy, _)| busy != group));
+        self.end_one_offs(view, context);
         let soon = (!self.open.is_empty() || !self.one_offs.is_empty()).then(|| now.after(CHECK_INTERVAL));
         let ends = self.probations.values().filter_map(|probation| probation.end);
         self.next_check = ends.chain(soon).chain(self.pruning.next_attempt(now)).min();
@@ -229,7 +230,13 @@ impl Releases {
     }
 
     /// Proposes the verdict on a release, with its rollback if it asks for one.
-    pub fn end_release(&mut self, turn: &mut Turn<'_>, release: &OpenRelease, mut verdict: Verdict) {
+    pub fn end_release(
+        &mut self,
+        view: &dyn ReleasesView,
+        context: &mut Context,
+        release: &OpenRelease,
+        mut verdict: Verdict,
+    ) {
         let OpenRelease { project, number, .. } = release;
         let group = project_group(project);
         // What stays on an agent says nothing against the new definitions.
@@ -241,7 +248,7 @@ impl Releases {
                 Some(check) => check.verdict.as_ref(),
                 None => None,
             };
-            match roll_back_failure(turn, release, failure, checked) {
+            match roll_back_failure(view, context, release, failure, checked) {
                 Ok(RollbackStep::Checking) => {
                     let check = RollbackCheck { failure: failure.clone(), verdict: None };
                     self.rollback_checks.insert(release.key(), check);
@@ -259,7 +266,7 @@ impl Releases {
         self.open.remove(&(group, *number));
         let end =
             EndRelease { project: project.clone(), number: *number, verdict: json!(verdict).to_string() };
-        turn.propose(Proposal::EndRelease(end));
+        context.propose(Proposal::EndRelease(end));
     }
 
     /// Notes what the agents say about the rollback of a failed release. The next check acts on it.
@@ -280,8 +287,8 @@ impl Releases {
     }
 
     /// Removes the apps of one-off tasks that have ended, or whose clients have.
-    fn end_one_offs(&mut self, turn: &mut Turn<'_>) {
-        let (view, now) = (turn.view, turn.now);
+    fn end_one_offs(&mut self, view: &dyn ReleasesView, context: &mut Context) {
+        let now = context.now;
         let mut removed = Vec::new();
         for id in self.one_offs.keys().cloned().collect::<Vec<_>>() {
             if self.one_offs.get(&id) == Some(&None) {
@@ -302,22 +309,20 @@ impl Releases {
         }
         for id in removed {
             self.one_offs.remove(&id);
-            propose_removal(turn, vec![id]);
+            propose_removal(view, context, vec![id]);
         }
     }
 }
 
 /// Removes apps outside of the plan of a release.
-pub(super) fn propose_removal(turn: &mut Turn<'_>, removed: Vec<String>) {
-    let view = turn.view;
+pub(super) fn propose_removal(view: &dyn ReleasesView, context: &mut Context, removed: Vec<String>) {
     let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
-    let deployment_id = turn.rng.uuid().to_string();
-    let plan = Plan { deployment_id, version: turn.now.wall, removed, steps, force: true, ..Plan::default() };
-    turn.propose(Proposal::Put(Box::new(plan)));
+    let deployment_id = context.rng.uuid().to_string();
+    let plan =
+        Plan { deployment_id, version: context.now.wall, removed, steps, force: true, ..Plan::default() };
+    context.propose(Proposal::Put(Box::new(plan)));
 }
 
-impl View {
-    pub(super) fn record_of(&self, group: &str) -> Option<&Arc<ProjectRecord>> {
-        self.state().projects().by_group().get(group)
-    }
+pub(super) fn project_record<'a>(view: &'a dyn AppsView, group: &str) -> Option<&'a Arc<ProjectRecord>> {
+    view.state().projects().by_group().get(group)
 }

@@ -8,9 +8,10 @@ use mesita_base::time::Mono;
 use mesita_definitions::{Operation, project_group};
 
 use super::containers::{is_one_off, name_of, scale_of};
-use super::progress::{OpenRelease, Releases};
+use super::progress::{OpenRelease, Releases, project_record};
 use crate::command::Proposal;
-use crate::{Command, Turn, View};
+use crate::operations::{spared_volumes, takes_snapshot_in};
+use crate::{AppsView, Command, Context, ReleasesView};
 
 /// Pause before an agent that did not answer is asked again. An agent needs a moment to connect to a new leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -59,8 +60,13 @@ impl Pruning {
     }
 
     /// Prunes for a release whose tasks are as they should be. Returns its verdict once all agents have answered.
-    pub(super) fn prune_for(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) -> Option<Verdict> {
-        let (view, now) = (turn.view, turn.now);
+    pub(super) fn prune_for(
+        &mut self,
+        view: &dyn ReleasesView,
+        context: &mut Context,
+        release: &OpenRelease,
+    ) -> Option<Verdict> {
+        let now = context.now;
         let group = project_group(&release.project);
         let is_own =
             |(_, round): &(&u64, &Round)| round.group == group && round.release == Some(release.number);
@@ -68,7 +74,7 @@ impl Pruning {
             Some((number, _)) => *number,
             None => self.begin_round(view, &group, Some(release), now.mono),
         };
-        self.ask_agents(turn, number);
+        self.ask_agents(view, context, number);
         let round = self.rounds.get(&number).filter(|round| round.agents.is_empty())?;
         if round.problems.is_empty() {
             return Some(Verdict::Succeeded);
@@ -84,8 +90,13 @@ impl Pruning {
     }
 
     /// Prunes the projects that have lost containers without a release, once `is_idle` says that no release will do that.
-    pub(super) fn prune_requested(&mut self, turn: &mut Turn<'_>, is_idle: impl Fn(&str) -> bool) {
-        let (view, now) = (turn.view, turn.now);
+    pub(super) fn prune_requested(
+        &mut self,
+        view: &dyn ReleasesView,
+        context: &mut Context,
+        is_idle: impl Fn(&str) -> bool,
+    ) {
+        let now = context.now;
         for group in self.requested.clone() {
             let is_ending = |id: &str| view.statuses(id).any(|one| one.killing || view.app(id).is_none());
             if is_idle(&group) && !view.apps_in(&group).any(is_ending) {
@@ -96,12 +107,18 @@ impl Pruning {
         rounds.retain(|_, round| round.release.is_some() || !round.agents.is_empty());
         let own = rounds.iter().filter(|(_, round)| round.release.is_none());
         for number in own.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.ask_agents(turn, number);
+            self.ask_agents(view, context, number);
         }
     }
 
-    fn begin_round(&mut self, view: &View, group: &str, release: Option<&OpenRelease>, now: Mono) -> u64 {
-        let agents = view.record_of(group).into_iter().flat_map(|record| &record.agent_ids);
+    fn begin_round(
+        &mut self,
+        view: &dyn ReleasesView,
+        group: &str,
+        release: Option<&OpenRelease>,
+        now: Mono,
+    ) -> u64 {
+        let agents = project_record(view, group).into_iter().flat_map(|record| &record.agent_ids);
         let round = Round {
             group: group.to_owned(),
             release: release.map(|release| release.number),
@@ -119,12 +136,12 @@ impl Pruning {
     }
 
     /// Sends the requests of a round that are due. Each says what the project has at this moment.
-    fn ask_agents(&mut self, turn: &mut Turn<'_>, number: u64) {
-        let (view, now) = (turn.view, turn.now.mono);
+    fn ask_agents(&mut self, view: &dyn ReleasesView, context: &mut Context, number: u64) {
+        let now = context.now.mono;
         let Some(round) = self.rounds.get_mut(&number) else { return };
         let removes_volumes = round.leftovers.all_volumes || !round.leftovers.volumes.is_empty();
         // A backup would store what the removal has left so far.
-        if removes_volumes && view.takes_snapshot_in(&round.group) {
+        if removes_volumes && takes_snapshot_in(view, &round.group) {
             round.agents.values_mut().flatten().for_each(|at| *at = now.after(RETRY_INTERVAL));
             round.deadline = now.after(ANSWER_TIMEOUT);
             return;
@@ -134,18 +151,20 @@ impl Pruning {
         let stopped = round.stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);
         let stopped: BTreeSet<String> = stopped.map(|app| name_of(app).to_owned()).collect();
         for agent_id in due {
-            let (spared, mut leftovers) = (view.spared_volumes(&agent_id), round.leftovers.clone());
+            let (spared, mut leftovers) = (spared_volumes(view, &agent_id), round.leftovers.clone());
             leftovers.volumes.retain(|name| !spared.contains(&name));
             leftovers.all_volumes &= spared.is_empty();
             let request = Prune {
-                project: view.record_of(&round.group).map(|record| record.name.clone()).unwrap_or_default(),
+                project: project_record(view, &round.group)
+                    .map(|record| record.name.clone())
+                    .unwrap_or_default(),
                 framework_id: view.state().framework_id().unwrap_or_default().to_owned(),
-                kept: view.kept_containers(&round.group),
+                kept: kept_containers(view, &round.group),
                 stopped: stopped.clone(),
                 networks: round.networks,
                 leftovers,
             };
-            turn.commands.push(Command::Prune(number, agent_id, Box::new(request)));
+            context.commands.push(Command::Prune(number, agent_id, Box::new(request)));
         }
     }
 }
@@ -154,17 +173,18 @@ impl Releases {
     /// Handles the answer of an agent, or the reason why there is none.
     pub fn on_pruned(
         &mut self,
-        turn: &mut Turn<'_>,
+        view: &dyn ReleasesView,
+        context: &mut Context,
         number: u64,
         agent_id: &str,
         result: Result<Pruned, String>,
     ) {
-        let (view, now) = (turn.view, turn.now);
+        let now = context.now;
         self.note_change();
         // The next volume of this name may be on any machine.
         for name in result.iter().flat_map(|pruned| &pruned.volumes) {
             if view.state().volumes().get(name).is_some_and(|location| location.agent_id == agent_id) {
-                turn.propose(Proposal::ForgetVolume { name: name.clone() });
+                context.propose(Proposal::ForgetVolume { name: name.clone() });
             }
         }
         let Some(round) = self.pruning.rounds.get_mut(&number) else { return };
@@ -181,15 +201,13 @@ impl Releases {
     }
 }
 
-impl View {
-    fn kept_containers(&self, group: &str) -> BTreeMap<String, u32> {
-        let apps = self.apps_in(group).filter_map(|id| self.app(id)).filter(|app| !is_one_off(app));
-        let highest = apps.map(|app| {
-            let numbers = self.statuses(app.id()).filter(|status| !status.removal_proposed);
-            let numbers = numbers.filter_map(|status| status.instance.number);
-            let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
-            (name_of(app).to_owned(), own)
-        });
-        highest.collect()
-    }
+fn kept_containers(view: &dyn AppsView, group: &str) -> BTreeMap<String, u32> {
+    let apps = view.apps_in(group).filter_map(|id| view.app(id)).filter(|app| !is_one_off(app));
+    let highest = apps.map(|app| {
+        let numbers = view.statuses(app.id()).filter(|status| !status.removal_proposed);
+        let numbers = numbers.filter_map(|status| status.instance.number);
+        let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
+        (name_of(app).to_owned(), own)
+    });
+    highest.collect()
 }

@@ -20,7 +20,8 @@ use super::planning::ReleaseDraft;
 use super::ports::common_ports;
 use super::progress::{OpenRelease, Releases, propose_removal};
 use super::routes::routes_of;
-use crate::{Turn, View};
+use crate::operations::machine_loads;
+use crate::{AppsView, Context, ReleasesView};
 
 /// Time for which the old service runs beside a healthy successor. Meanwhile every ingress learns of the successor, and the old
 /// service answers its last requests.
@@ -91,7 +92,7 @@ impl ReleaseDraft<'_> {
 
     /// Whether the services get their missing instances while all present ones run.
     fn has_room_for(&self, services: &[Arc<AppSpec>]) -> bool {
-        let mut loads = self.view.loads();
+        let mut loads = machine_loads(self.view);
         loads.retain(|id, _| self.view.nodes().get(id).is_some_and(crate::KnownAgent::takes_tasks));
         // Without a machine, the end of the old service would not help.
         if loads.is_empty() {
@@ -109,25 +110,23 @@ impl ReleaseDraft<'_> {
     }
 }
 
-impl View {
-    /// Whether a release has yet to remove this service.
-    pub(super) fn awaits_removal(&self, id: &str, release: &OpenRelease) -> bool {
-        let number = self.app(id).and_then(|app| app.definition.labels.get(REMOVED_BY_RELEASE));
-        number.is_some_and(|number| number.parse() == Ok(release.number))
-    }
+/// Whether a release has yet to remove this service.
+pub(super) fn awaits_removal(view: &dyn AppsView, id: &str, release: &OpenRelease) -> bool {
+    let number = view.app(id).and_then(|app| app.definition.labels.get(REMOVED_BY_RELEASE));
+    number.is_some_and(|number| number.parse() == Ok(release.number))
 }
 
 impl Releases {
     /// Holds the success of a release back until it has removed the services that it has kept so far.
     pub(super) fn after_removals(
         &mut self,
-        turn: &mut Turn<'_>,
+        view: &dyn ReleasesView,
+        context: &mut Context,
         release: &OpenRelease,
         verdict: Option<Verdict>,
     ) -> Option<Verdict> {
-        let view = turn.view;
-        let now = turn.now;
-        let waiting = release.order.removed.iter().filter(|id| view.awaits_removal(id, release));
+        let now = context.now;
+        let waiting = release.order.removed.iter().filter(|id| awaits_removal(view, id, release));
         let removed: Vec<String> = waiting.cloned().collect();
         if removed.is_empty() || verdict != Some(Verdict::Succeeded) {
             self.overlaps.remove(&release.key());
@@ -136,7 +135,7 @@ impl Releases {
         let since = *self.overlaps.entry(release.key()).or_insert(now.mono);
         if now.mono.since(since) >= OVERLAP {
             self.overlaps.remove(&release.key());
-            propose_removal(turn, removed);
+            propose_removal(view, context, removed);
         }
         None
     }

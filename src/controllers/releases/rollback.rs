@@ -17,11 +17,11 @@ use serde_json::json;
 use super::containers::{name_of, scale_of};
 use super::history::{differences, recorded_services};
 use super::inputs::{InputsVerdict, restored_image, restored_services};
-use super::planning::{PlannedRelease, ReleaseDraft};
+use super::planning::{PlannedRelease, ReleaseDraft, plan_release};
 use super::progress::OpenRelease;
-use crate::Health;
-use crate::Turn;
+use crate::Context;
 use crate::command::{Command, Proposal, RollbackInputs};
+use crate::{Health, ReleasesView};
 
 /// The author of a rollback that the cluster has decided.
 const CLUSTER_AUTHOR: &str = "mesita";
@@ -165,12 +165,13 @@ impl<'a> ReleaseDraft<'a> {
 /// # Errors
 /// Why the release stays, although it asks for a rollback.
 pub(super) fn roll_back_failure(
-    turn: &mut Turn<'_>,
+    view: &dyn ReleasesView,
+    context: &mut Context,
     release: &OpenRelease,
     failure: &ReleaseFailure,
     checked: Option<&InputsVerdict>,
 ) -> Result<RollbackStep, String> {
-    let (view, now) = (turn.view, turn.now);
+    let now = context.now;
     let Some(monitoring) = release.order.monitoring.as_ref().filter(|one| one.rolls_back) else {
         return Ok(RollbackStep::Unwanted);
     };
@@ -192,8 +193,8 @@ pub(super) fn roll_back_failure(
         return Err(format!("the services have the definitions of release {} already", target.number));
     }
     let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
-    let id = turn.rng.uuid().to_string();
-    let planned = view.plan_release(view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
+    let id = context.rng.uuid().to_string();
+    let planned = plan_release(view, view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
     let PlannedRelease { mut plan, receipt } = planned.map_err(|error| error.to_string())?;
     let mut failure = failure.clone();
     match checked {
@@ -202,7 +203,7 @@ pub(super) fn roll_back_failure(
             if !services.is_empty() {
                 let inputs =
                     RollbackInputs { project: release.project.clone(), release: release.number, services };
-                turn.commands.push(Command::CheckRollback(inputs));
+                context.commands.push(Command::CheckRollback(inputs));
                 return Ok(RollbackStep::Checking);
             }
         }
@@ -216,6 +217,6 @@ pub(super) fn roll_back_failure(
         let verdict = json!(Verdict::Failed(failure)).to_string();
         new.ends = Some(EndRelease { project: release.project.clone(), number: release.number, verdict });
     }
-    turn.propose(Proposal::Put(Box::new(plan)));
+    context.propose(Proposal::Put(Box::new(plan)));
     Ok(RollbackStep::Proposed(receipt.release))
 }

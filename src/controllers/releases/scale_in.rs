@@ -19,8 +19,9 @@ use super::containers::name_of;
 use super::planning::ReleaseDraft;
 use super::primaries::{election_timeout, service_failure};
 use super::progress::{OpenRelease, Releases, propose_removal};
-use crate::replicas::has_primary;
-use crate::{Turn, View};
+use super::renames::awaits_removal;
+use crate::replicas::{has_primary, is_primary, is_up, replicas_of};
+use crate::{AppsView, ClusterView, Context, ReleasesView};
 
 /// Time before each removal, in which the database and its checks can react to the change before.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -47,7 +48,7 @@ impl ReleaseDraft<'_> {
         surplus.retain(|old| self.view.live_instances(old.id()).next().is_some());
         for old in &surplus {
             self.relabel(old, REMOVED_BY_RELEASE, Some(number.to_string()));
-            if self.view.is_primary(old.id()) && !has_pre_stop_hook(old) {
+            if is_primary(self.view, old.id()) && !has_pre_stop_hook(old) {
                 self.warnings.push(format!(
                     "{} is the primary, and has no pre_stop hook that hands its role over; writes fail from its end until the others have elected one",
                     name_of(old)
@@ -68,23 +69,23 @@ impl Releases {
     /// Holds the success of a release back until it has removed its surplus replicas.
     pub(super) fn after_scale_in(
         &mut self,
-        turn: &mut Turn<'_>,
+        view: &dyn ReleasesView,
+        context: &mut Context,
         release: &OpenRelease,
         verdict: Option<Verdict>,
     ) -> Option<Verdict> {
-        let view = turn.view;
-        let now = turn.now.mono;
+        let now = context.now.mono;
         let is_ready = verdict == Some(Verdict::Succeeded);
-        let Some(next) = view.next_surplus_replica(release).filter(|_| is_ready || verdict.is_none()) else {
+        let Some(next) = next_surplus_replica(view, release).filter(|_| is_ready || verdict.is_none()) else {
             self.removals.remove(&release.key());
             return verdict;
         };
         // A replica that is down would hold up the update of the others.
-        if !is_ready && !view.is_dispensable(next) || view.has_ending_replica(release) {
+        if !is_ready && !is_dispensable(view, next) || has_ending_replica(view, release) {
             self.removals.remove(&release.key());
             return None;
         }
-        let obstacle = view.removal_obstacle(next, release);
+        let obstacle = removal_obstacle(view, next, release);
         let new = || RemovalClock { is_possible: obstacle.is_none(), since: now };
         let clock = self.removals.entry(release.key()).or_insert_with(new);
         if clock.is_possible != obstacle.is_none() {
@@ -94,7 +95,7 @@ impl Releases {
         match obstacle {
             None if waited >= PAUSE => {
                 self.removals.remove(&release.key());
-                propose_removal(turn, vec![next.id().to_owned()]);
+                propose_removal(view, context, vec![next.id().to_owned()]);
                 None
             }
             Some(obstacle) if is_ready && waited >= election_timeout(next, release) => {
@@ -108,46 +109,44 @@ impl Releases {
     }
 }
 
-impl View {
-    /// The replica that a release removes next: one that is down, then the secondary with the highest number, then a primary.
-    fn next_surplus_replica(&self, release: &OpenRelease) -> Option<&AppSpec> {
-        let order = &release.order;
-        let started = order.started.iter().filter_map(|id| self.app(id));
-        let staying: BTreeSet<&str> = started.filter_map(AppSpec::replica_set_id).collect();
-        let waiting = order.removed.iter().filter(|id| self.awaits_removal(id, release));
-        let surplus = waiting
-            .filter_map(|id| self.app(id))
-            .filter(|app| app.replica_set_id().is_some_and(|set| staying.contains(set)));
-        surplus.max_by_key(|app| {
-            let slot = app.replica.as_ref().map(|replica| replica.slot);
-            (self.is_dispensable(app), !self.is_primary(app.id()), slot)
-        })
-    }
+/// The replica that a release removes next: one that is down, then the secondary with the highest number, then a primary.
+fn next_surplus_replica<'a>(view: &'a dyn ClusterView, release: &OpenRelease) -> Option<&'a AppSpec> {
+    let order = &release.order;
+    let started = order.started.iter().filter_map(|id| view.app(id));
+    let staying: BTreeSet<&str> = started.filter_map(AppSpec::replica_set_id).collect();
+    let waiting = order.removed.iter().filter(|id| awaits_removal(view, id, release));
+    let surplus = waiting
+        .filter_map(|id| view.app(id))
+        .filter(|app| app.replica_set_id().is_some_and(|set| staying.contains(set)));
+    surplus.max_by_key(|app| {
+        let slot = app.replica.as_ref().map(|replica| replica.slot);
+        (is_dispensable(view, app), !is_primary(view, app.id()), slot)
+    })
+}
 
-    /// Whether a replica is down, so that its end takes nothing from the others.
-    fn is_dispensable(&self, app: &AppSpec) -> bool {
-        self.is_confirmed() && !self.is_up(app) && !self.is_primary(app.id())
-    }
+/// Whether a replica is down, so that its end takes nothing from the others.
+fn is_dispensable(view: &dyn ClusterView, app: &AppSpec) -> bool {
+    view.are_tasks_reconciled() && !is_up(view, app) && !is_primary(view, app.id())
+}
 
-    /// Whether the task of a replica that the release has removed still runs on a machine that answers.
-    fn has_ending_replica(&self, release: &OpenRelease) -> bool {
-        let removed = release.order.removed.iter().filter(|id| self.app(id).is_none());
-        let mut statuses = removed.flat_map(|id| self.statuses(id));
-        statuses.any(|one| !one.is_unreachable && one.app.is_some_and(|app| app.replica.is_some()))
-    }
+/// Whether the task of a replica that the release has removed still runs on a machine that answers.
+fn has_ending_replica(view: &dyn AppsView, release: &OpenRelease) -> bool {
+    let removed = release.order.removed.iter().filter(|id| view.app(id).is_none());
+    let mut statuses = removed.flat_map(|id| view.statuses(id));
+    statuses.any(|one| !one.is_unreachable && one.app.is_some_and(|app| app.replica.is_some()))
+}
 
-    /// Why a surplus replica must not end now.
-    fn removal_obstacle(&self, app: &AppSpec, release: &OpenRelease) -> Option<String> {
-        let replicas = self.replicas(app.id());
-        // It may be the only one that can take over.
-        if has_primary(app) && !replicas.iter().any(|one| self.is_primary(one.id())) {
-            return Some("no replica is the primary".to_owned());
-        }
-        if self.is_dispensable(app) {
-            return None;
-        }
-        let mut staying = replicas.into_iter().filter(|one| !release.order.removed.contains(one.id()));
-        let down = staying.find(|one| !self.is_up(one))?;
-        Some(format!("{} is not healthy", name_of(down)))
+/// Why a surplus replica must not end now.
+fn removal_obstacle(view: &dyn ClusterView, app: &AppSpec, release: &OpenRelease) -> Option<String> {
+    let replicas = replicas_of(view, app.id());
+    // It may be the only one that can take over.
+    if has_primary(app) && !replicas.iter().any(|one| is_primary(view, one.id())) {
+        return Some("no replica is the primary".to_owned());
     }
+    if is_dispensable(view, app) {
+        return None;
+    }
+    let mut staying = replicas.into_iter().filter(|one| !release.order.removed.contains(one.id()));
+    let down = staying.find(|one| !is_up(view, one))?;
+    Some(format!("{} is not healthy", name_of(down)))
 }

@@ -10,227 +10,219 @@ use mesita_definitions::{DependencyCondition, Instance, InstanceEnd};
 
 use super::containers::{container_name, is_create_only, name_of};
 use super::progress::OpenRelease;
+use super::renames::awaits_removal;
 use crate::instances::exit_code;
-use crate::{Health, InstanceView, View, describe};
+use crate::replicas::is_scaled_away;
+use crate::{AppsView, Health, InstanceView, ReleasesView, describe};
 
 /// Number of times that the tasks of a monitored service may end, besides once for each instance.
 const MAX_MONITORED_ENDS: u32 = 2;
 
-impl View {
-    /// The verdict on a release as far as tasks are concerned. `None` while it is open. `ends_before` has the ends of
-    /// tasks that do not count.
-    pub(super) fn verdict(
-        &self,
-        release: &OpenRelease,
-        ends_before: &BTreeMap<String, u32>,
-        now: Now,
-    ) -> Option<Verdict> {
-        let order = &release.order;
-        let is_stopped =
-            |id: &String| self.app(id).is_none_or(|app| app.instances() == 0 && app.is_stopped());
-        let is_superseded = order.started.iter().any(is_stopped)
-            || order.stopped.iter().any(|id| self.app(id).is_some_and(|app| app.instances() > 0))
-            || order.removed.iter().any(|id| self.app(id).is_some() && !self.awaits_removal(id, release));
-        // Docker Compose's commands wait for the containers, whichever command has defined them last.
-        let is_redeployed = (order.goal == Goal::Settled || order.monitoring.is_some())
-            && self
-                .state()
-                .projects()
-                .last_deployment(&release.project)
-                .is_some_and(|last| last.number > release.number);
-        if is_superseded || is_redeployed {
-            return Some(Verdict::Superseded);
-        }
-        // A failed dependency says more than the failure of the same service on its own.
-        let failure =
-            order.started.iter().find_map(|id| self.dependency_failure(id, release, ends_before, now));
-        let failure = failure.or_else(|| {
-            order.started.iter().find_map(|id| self.own_failure(id, order.goal, release, ends_before, now))
-        });
-        if let Some(failure) = failure {
-            return Some(Verdict::Failed(failure));
-        }
-        let has_ended = |id: &String| self.statuses(id).next().is_none() && !self.has_unrecorded(id);
-        let removed = order.removed.iter().filter(|id| !self.awaits_removal(id, release));
-        let is_done = order.stopped.iter().chain(removed).all(has_ended)
-            && order
-                .started
-                .iter()
-                .all(|id| self.has_reached(id, order.goal, now) && !self.awaits_relaunch(id, release, now));
-        is_done.then_some(Verdict::Succeeded)
+/// The verdict on a release as far as tasks are concerned. `None` while it is open. `ends_before` has the ends of
+/// tasks that do not count.
+pub(super) fn task_verdict(
+    view: &dyn ReleasesView,
+    release: &OpenRelease,
+    ends_before: &BTreeMap<String, u32>,
+    now: Now,
+) -> Option<Verdict> {
+    let order = &release.order;
+    let is_stopped = |id: &String| view.app(id).is_none_or(|app| app.instances() == 0 && app.is_stopped());
+    let is_superseded = order.started.iter().any(is_stopped)
+        || order.stopped.iter().any(|id| view.app(id).is_some_and(|app| app.instances() > 0))
+        || order.removed.iter().any(|id| view.app(id).is_some() && !awaits_removal(view, id, release));
+    // Docker Compose's commands wait for the containers, whichever command has defined them last.
+    let is_redeployed = (order.goal == Goal::Settled || order.monitoring.is_some())
+        && view
+            .state()
+            .projects()
+            .last_deployment(&release.project)
+            .is_some_and(|last| last.number > release.number);
+    if is_superseded || is_redeployed {
+        return Some(Verdict::Superseded);
     }
-
-    /// Whether containers that a release starts again have not started yet. Their ends before the release do not count for that.
-    fn awaits_relaunch(&self, id: &str, release: &OpenRelease, now: Now) -> bool {
-        let (relaunched, prefix) =
-            (&release.order.relaunched, format!("{}.", mesita_definitions::ids::safe(id)));
-        let has_started = |one: &InstanceView<'_>| {
-            !relaunched.contains(&one.instance.task_id)
-                && (one.started.is_some() || one.instance.end.is_some())
-        };
-        relaunched.iter().any(|task| task.starts_with(&prefix))
-            && self.last_end(id, now.mono).is_none_or(|(time, _)| time.nanos() < release.time_ns)
-            && self
-                .app(id)
-                .is_some_and(|app| self.current_instances(id).filter(has_started).count() < app.instances())
+    // A failed dependency says more than the failure of the same service on its own.
+    let failure = order.started.iter().find_map(|id| dependency_failure(view, id, release, ends_before, now));
+    let failure = failure.or_else(|| {
+        order.started.iter().find_map(|id| own_failure(view, id, order.goal, release, ends_before, now))
+    });
+    if let Some(failure) = failure {
+        return Some(Verdict::Failed(failure));
     }
+    let has_ended = |id: &String| view.statuses(id).next().is_none() && !view.has_unrecorded_launch(id);
+    let removed = order.removed.iter().filter(|id| !awaits_removal(view, id, release));
+    let is_done = order.stopped.iter().chain(removed).all(has_ended)
+        && order
+            .started
+            .iter()
+            .all(|id| has_reached(view, id, order.goal, now) && !awaits_relaunch(view, id, release, now));
+    is_done.then_some(Verdict::Succeeded)
+}
 
-    /// The instances of the present configuration that are not on their way out.
-    fn current_instances<'a>(&'a self, id: &str) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
-        let config_ns = self.config_ns(id).unwrap_or(i64::MAX);
-        self.statuses(id)
-            .filter(|one| !one.must_move)
-            .filter(move |one| one.instance.version_ns >= config_ns && !one.killing && !one.removal_proposed)
-    }
+/// Whether containers that a release starts again have not started yet. Their ends before the release do not count for that.
+fn awaits_relaunch(view: &dyn ReleasesView, id: &str, release: &OpenRelease, now: Now) -> bool {
+    let (relaunched, prefix) = (&release.order.relaunched, format!("{}.", mesita_definitions::ids::safe(id)));
+    let has_started = |one: &InstanceView<'_>| {
+        !relaunched.contains(&one.instance.task_id) && (one.started.is_some() || one.instance.end.is_some())
+    };
+    relaunched.iter().any(|task| task.starts_with(&prefix))
+        && view.last_end(id, now.mono).is_none_or(|(time, _)| time.nanos() < release.time_ns)
+        && view
+            .app(id)
+            .is_some_and(|app| current_instances(view, id).filter(has_started).count() < app.instances())
+}
 
-    pub(super) fn has_reached(&self, id: &str, goal: Goal, now: Now) -> bool {
-        let Some(app) = self.app(id) else { return false };
-        let current: Vec<InstanceView<'_>> = self.current_instances(id).collect();
-        let is_gone = |status: &InstanceView<'_>| status.removal_proposed || status.is_inactive;
-        let has_others = self.statuses(id).filter(|status| !is_gone(status)).count() > current.len();
-        let count =
-            |is_there: fn(&InstanceView<'_>) -> bool| current.iter().filter(|one| is_there(one)).count();
-        let reached = match goal {
-            _ if is_create_only(app) => count(|status| status.instance.end.is_some()),
-            // A container that has crashed and waits for its restart has started, too.
-            Goal::Created | Goal::Started
-                if self.last_end(id, now.mono).is_some_and(|(_, has_run)| has_run)
-                    && count(|one| one.instance.incarnation == 1 || one.started.is_some())
-                        < app.instances() =>
-            {
-                app.instances()
-            }
-            Goal::Created | Goal::Started => count(|one| one.started.is_some() || one.instance.end.is_some()),
-            Goal::Healthy | Goal::Settled => count(|one| one.is_healthy_or_completed),
-        };
-        // A migration that still runs may yet fail.
-        let is_unfinished =
-            matches!(goal, Goal::Healthy | Goal::Settled) && self.awaits_completion_of(id).is_some();
-        !has_others
-            && !is_unfinished
-            && reached >= app.instances()
-            && current.iter().filter(|one| !is_gone(one)).count() <= app.instances()
-    }
+/// The instances of the present configuration that are not on their way out.
+fn current_instances<'a>(
+    view: &'a dyn AppsView,
+    id: &str,
+) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
+    let config_ns = view.config_ns(id).unwrap_or(i64::MAX);
+    view.statuses(id)
+        .filter(|one| !one.must_move)
+        .filter(move |one| one.instance.version_ns >= config_ns && !one.killing && !one.removal_proposed)
+}
 
-    /// Why a service cannot reach a goal, apart from its dependencies.
-    fn own_failure(
-        &self,
-        id: &str,
-        goal: Goal,
-        release: &OpenRelease,
-        ends_before: &BTreeMap<String, u32>,
-        now: Now,
-    ) -> Option<ReleaseFailure> {
-        let is_monitored = release.order.monitoring.iter().any(|one| one.periods_ms.contains_key(id));
-        let (goal, max_ends) = match self.app(id).filter(|_| is_monitored) {
-            Some(app) => (Goal::Healthy, app.definition.instances.saturating_add(MAX_MONITORED_ENDS)),
-            None => (goal, MAX_ENDS),
-        };
-        let needs_health = matches!(goal, Goal::Healthy | Goal::Settled);
-        for status in self.current_instances(id) {
-            let instance = Some(&**status.instance);
-            match &status.instance.end {
-                Some(end) if !end.succeeded && status.started.is_none() => {
-                    return Some(self.failure(id, instance, FailureCause::NotStarted, end.message.clone()));
-                }
-                Some(end) if !end.succeeded && needs_health => return Some(self.exit_failure(status, end)),
-                None if goal == Goal::Healthy && status.health == Health::Unhealthy => {
-                    let cause = status.agent_health_cause.map(|cause| format!(": {cause}"));
-                    let message = format!("it is unhealthy{}", cause.unwrap_or_default());
-                    return Some(self.failure(id, instance, FailureCause::Unhealthy, message));
-                }
-                _ => {}
-            }
-        }
-        let entry = self.state().apps().get(id)?;
-        let last = entry.last_failure.as_ref().filter(|failure| {
-            failure.time_ns >= release.time_ns && failure.version_ns >= entry.current.last_config_change_ns
-        });
-        let is_own_fault = |state: &str| {
-            [TaskState::TaskFailed, TaskState::TaskError].iter().any(|own| own.as_str_name() == state)
-        };
-        let has_one_attempt = goal != Goal::Settled && release.order.probation_ms.is_none();
-        if let Some(last) =
-            last.filter(|last| has_one_attempt && last.has_run == Some(false) && is_own_fault(&last.state))
+pub(super) fn has_reached(view: &dyn ReleasesView, id: &str, goal: Goal, now: Now) -> bool {
+    let Some(app) = view.app(id) else { return false };
+    let current: Vec<InstanceView<'_>> = current_instances(view, id).collect();
+    let is_gone = |status: &InstanceView<'_>| status.removal_proposed || status.is_inactive;
+    let has_others = view.statuses(id).filter(|status| !is_gone(status)).count() > current.len();
+    let count = |is_there: fn(&InstanceView<'_>) -> bool| current.iter().filter(|one| is_there(one)).count();
+    let reached = match goal {
+        _ if is_create_only(app) => count(|status| status.instance.end.is_some()),
+        // A container that has crashed and waits for its restart has started, too.
+        Goal::Created | Goal::Started
+            if view.last_end(id, now.mono).is_some_and(|(_, has_run)| has_run)
+                && count(|one| one.instance.incarnation == 1 || one.started.is_some()) < app.instances() =>
         {
-            return Some(self.failure(id, None, FailureCause::NotStarted, last.message.clone()));
+            app.instances()
         }
-        let has_new_ends =
-            self.last_end(id, now.mono).is_some_and(|(time, _)| time.nanos() >= release.time_ns);
-        let ends =
-            self.recent_end_count(id, now.mono).saturating_sub(ends_before.get(id).copied().unwrap_or(0));
-        (needs_health && has_new_ends && ends >= max_ends).then(|| {
-            let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
-            self.failure(id, None, FailureCause::CrashLoop, format!("its tasks end again and again{cause}"))
-        })
-    }
+        Goal::Created | Goal::Started => count(|one| one.started.is_some() || one.instance.end.is_some()),
+        Goal::Healthy | Goal::Settled => count(|one| one.is_healthy_or_completed),
+    };
+    // A migration that still runs may yet fail.
+    let is_unfinished =
+        matches!(goal, Goal::Healthy | Goal::Settled) && view.awaits_completion_of(id).is_some();
+    !has_others
+        && !is_unfinished
+        && reached >= app.instances()
+        && current.iter().filter(|one| !is_gone(one)).count() <= app.instances()
+}
 
-    /// The failure of a service that another one waits for, directly or through others.
-    fn dependency_failure(
-        &self,
-        id: &str,
-        release: &OpenRelease,
-        ends_before: &BTreeMap<String, u32>,
-        now: Now,
-    ) -> Option<ReleaseFailure> {
-        let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
-        while let Some(app) = waiting.pop().map(|id| self.unstarted(id)) {
-            let dependencies = app.into_iter().flat_map(|app| &app.depends_on);
-            for dependency in dependencies.filter(|dependency| !dependency.is_optional) {
-                let other = dependency.app_id.as_str();
-                if self.is_scaled_away(other) {
-                    continue;
-                }
-                if self.app(other).is_none() {
-                    let message = format!("{id} depends on {other}, which does not exist");
-                    return Some(self.failure(id, None, FailureCause::NotStarted, message));
-                }
-                let goal = match (dependency.condition, release.order.goal) {
-                    (DependencyCondition::Started, _) => Goal::Started,
-                    (DependencyCondition::Completed, _) | (_, Goal::Settled) => Goal::Settled,
-                    (DependencyCondition::Healthy, _) => Goal::Healthy,
-                };
-                let mut ends = self
-                    .current_instances(other)
-                    .filter(|_| dependency.condition == DependencyCondition::Healthy);
-                let exited =
-                    || ends.find_map(|status| Some(self.exit_failure(status, status.instance.end.as_ref()?)));
-                if let Some(failure) =
-                    self.own_failure(other, goal, release, ends_before, now).or_else(exited)
-                {
-                    return Some(ReleaseFailure {
-                        is_dependency: failure.cause != FailureCause::NotStarted,
-                        ..failure
-                    });
-                }
-                if seen.insert(other) {
-                    waiting.push(other);
-                }
+/// Why a service cannot reach a goal, apart from its dependencies.
+fn own_failure(
+    view: &dyn ReleasesView,
+    id: &str,
+    goal: Goal,
+    release: &OpenRelease,
+    ends_before: &BTreeMap<String, u32>,
+    now: Now,
+) -> Option<ReleaseFailure> {
+    let is_monitored = release.order.monitoring.iter().any(|one| one.periods_ms.contains_key(id));
+    let (goal, max_ends) = match view.app(id).filter(|_| is_monitored) {
+        Some(app) => (Goal::Healthy, app.definition.instances.saturating_add(MAX_MONITORED_ENDS)),
+        None => (goal, MAX_ENDS),
+    };
+    let needs_health = matches!(goal, Goal::Healthy | Goal::Settled);
+    for status in current_instances(view, id) {
+        let instance = Some(&**status.instance);
+        match &status.instance.end {
+            Some(end) if !end.succeeded && status.started.is_none() => {
+                return Some(app_failure(view, id, instance, FailureCause::NotStarted, end.message.clone()));
+            }
+            Some(end) if !end.succeeded && needs_health => return Some(exit_failure(view, status, end)),
+            None if goal == Goal::Healthy && status.health == Health::Unhealthy => {
+                let cause = status.agent_health_cause.map(|cause| format!(": {cause}"));
+                let message = format!("it is unhealthy{}", cause.unwrap_or_default());
+                return Some(app_failure(view, id, instance, FailureCause::Unhealthy, message));
+            }
+            _ => {}
+        }
+    }
+    let entry = view.state().apps().get(id)?;
+    let last = entry.last_failure.as_ref().filter(|failure| {
+        failure.time_ns >= release.time_ns && failure.version_ns >= entry.current.last_config_change_ns
+    });
+    let is_own_fault = |state: &str| {
+        [TaskState::TaskFailed, TaskState::TaskError].iter().any(|own| own.as_str_name() == state)
+    };
+    let has_one_attempt = goal != Goal::Settled && release.order.probation_ms.is_none();
+    if let Some(last) =
+        last.filter(|last| has_one_attempt && last.has_run == Some(false) && is_own_fault(&last.state))
+    {
+        return Some(app_failure(view, id, None, FailureCause::NotStarted, last.message.clone()));
+    }
+    let has_new_ends = view.last_end(id, now.mono).is_some_and(|(time, _)| time.nanos() >= release.time_ns);
+    let ends = view.recent_end_count(id, now.mono).saturating_sub(ends_before.get(id).copied().unwrap_or(0));
+    (needs_health && has_new_ends && ends >= max_ends).then(|| {
+        let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
+        app_failure(view, id, None, FailureCause::CrashLoop, format!("its tasks end again and again{cause}"))
+    })
+}
+
+/// The failure of a service that another one waits for, directly or through others.
+fn dependency_failure(
+    view: &dyn ReleasesView,
+    id: &str,
+    release: &OpenRelease,
+    ends_before: &BTreeMap<String, u32>,
+    now: Now,
+) -> Option<ReleaseFailure> {
+    let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
+    while let Some(app) = waiting.pop().map(|id| view.unstarted(id)) {
+        let dependencies = app.into_iter().flat_map(|app| &app.depends_on);
+        for dependency in dependencies.filter(|dependency| !dependency.is_optional) {
+            let other = dependency.app_id.as_str();
+            if is_scaled_away(view, other) {
+                continue;
+            }
+            if view.app(other).is_none() {
+                let message = format!("{id} depends on {other}, which does not exist");
+                return Some(app_failure(view, id, None, FailureCause::NotStarted, message));
+            }
+            let goal = match (dependency.condition, release.order.goal) {
+                (DependencyCondition::Started, _) => Goal::Started,
+                (DependencyCondition::Completed, _) | (_, Goal::Settled) => Goal::Settled,
+                (DependencyCondition::Healthy, _) => Goal::Healthy,
+            };
+            let mut ends = current_instances(view, other)
+                .filter(|_| dependency.condition == DependencyCondition::Healthy);
+            let exited =
+                || ends.find_map(|status| Some(exit_failure(view, status, status.instance.end.as_ref()?)));
+            if let Some(failure) = own_failure(view, other, goal, release, ends_before, now).or_else(exited) {
+                return Some(ReleaseFailure {
+                    is_dependency: failure.cause != FailureCause::NotStarted,
+                    ..failure
+                });
+            }
+            if seen.insert(other) {
+                waiting.push(other);
             }
         }
-        None
     }
+    None
+}
 
-    fn exit_failure(&self, status: InstanceView<'_>, end: &InstanceEnd) -> ReleaseFailure {
-        let (cause, message) = (FailureCause::Exited(exit_code(end)), format!("its task {}", describe(end)));
-        self.failure(&status.instance.app_id, Some(status.instance), cause, message)
-    }
+fn exit_failure(view: &dyn AppsView, status: InstanceView<'_>, end: &InstanceEnd) -> ReleaseFailure {
+    let (cause, message) = (FailureCause::Exited(exit_code(end)), format!("its task {}", describe(end)));
+    app_failure(view, &status.instance.app_id, Some(status.instance), cause, message)
+}
 
-    /// The failure of a release because of an app, or one of its instances.
-    pub fn failure(
-        &self,
-        id: &str,
-        instance: Option<&Instance>,
-        cause: FailureCause,
-        message: String,
-    ) -> ReleaseFailure {
-        let app = self.app(id);
-        ReleaseFailure {
-            service: app.map_or(id, name_of).to_owned(),
-            container: app.zip(instance).and_then(|(app, instance)| container_name(app, instance)),
-            is_dependency: false,
-            cause,
-            message,
-        }
+/// The failure of a release because of an app, or one of its instances.
+pub fn app_failure(
+    view: &dyn AppsView,
+    id: &str,
+    instance: Option<&Instance>,
+    cause: FailureCause,
+    message: String,
+) -> ReleaseFailure {
+    let app = view.app(id);
+    ReleaseFailure {
+        service: app.map_or(id, name_of).to_owned(),
+        container: app.zip(instance).and_then(|(app, instance)| container_name(app, instance)),
+        is_dependency: false,
+        cause,
+        message,
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use mesita_api::replicas::Role;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_controllers::{AgentAvailability, Health, KnownAgent};
+use mesita_controllers::{AgentAvailability, Health, KnownAgent, replica_wait};
 use mesita_definitions::{AppSpec, Instance, writes_to_host};
 
 use super::instance_status::InstanceStatus;
@@ -206,7 +206,7 @@ impl Services {
                 running.map(|status| (status.role(), Arc::clone(&status.instance))).collect();
             victims.sort_by_key(|(role, _)| *role == Some(Role::Primary));
             for (_, instance) in victims {
-                if self.view().replica_wait(&instance.app_id).is_none() {
+                if replica_wait(self, &instance.app_id).is_none() {
                     self.kill(&instance, now, effects);
                 }
             }

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_controllers::{Health, describe};
+use mesita_controllers::{Health, describe, is_scaled_away};
 use mesita_definitions::{Dependency, DependencyCondition, RestartPolicy};
 
 use super::definitions::AppDefinitions;
@@ -60,7 +60,7 @@ impl Services {
     fn condition_state(&self, dependency: &Dependency) -> ConditionState {
         let id = dependency.app_id.as_str();
         let Some(definitions) = self.definitions(id) else {
-            if self.view().is_scaled_away(id) {
+            if is_scaled_away(self, id) {
                 return ConditionState::Met;
             }
             return ConditionState::Impossible(format!("{id} does not exist"));

@@ -10,7 +10,7 @@ use mesita_api::v1::TaskState;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::Now;
-use mesita_controllers::Health;
+use mesita_controllers::{Health, held_instances};
 use mesita_definitions::{AppSpec, Instance, KillSelection};
 
 use super::app_state::AppState;
@@ -249,7 +249,7 @@ impl Services {
         if !stays {
             victims.extend(self.replaced_instances(id));
         }
-        victims.extend(self.view().held_instances(id));
+        victims.extend(held_instances(self, id));
         let stays = stays || self.replica_update_wait(id).is_some();
         if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
             let groups = self.group_instances(id, target.replace_before_ns);

@@ -10,6 +10,7 @@ use mesita_api::v1;
 use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
 use mesita_base::time::Now;
+use mesita_controllers::launch_claims;
 use mesita_definitions::{Command, Instance, Reservation};
 
 use super::delay::Delay;
@@ -363,7 +364,7 @@ impl Services {
         let launches: Vec<InstanceLaunch> = launches
             .map(|(instance, mut launch)| {
                 launch.task_mut().into_iter().for_each(|task| self.fill_templates(&instance, task));
-                self.with_service_names(&instance, launch.with_claims(&self.view().launch_claims(&instance)))
+                self.with_service_names(&instance, launch.with_claims(&launch_claims(self, &instance)))
             })
             .collect();
         let role = role_of(&launch.offer);

@@ -122,7 +122,7 @@ mod volumes;
 #[cfg(test)]
 mod volumes_tests;
 
-pub use controllers::after_snapshot_restore;
+pub use controllers::{RequestView, after_snapshot_restore};
 pub use health::http_health;
 pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeTarget};
 pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mesita_api::deploy_policy::{UpdateOrder, UpdatePolicy};
 use mesita_base::time::Mono;
+use mesita_controllers::{has_outdated_task, replicas_of};
 
 use super::deploy::{TargetVersion, UpgradeLimits};
 use super::instance_status::InstanceStatus;
@@ -61,8 +62,8 @@ impl Services {
     pub(super) fn advance_pauses(&mut self, id: &str, now: Mono) -> Option<Mono> {
         let delay_ms = self.app(id)?.update_policy()?.delay_ms;
         let target = self.target_version(id).filter(|_| delay_ms > 0)?;
-        let replicas = self.view().replicas(id).into_iter().map(|app| app.id().to_owned());
-        let mut waiting: Vec<String> = replicas.filter(|id| self.view().has_outdated_task(id)).collect();
+        let replicas = replicas_of(self, id).into_iter().map(|app| app.id().to_owned());
+        let mut waiting: Vec<String> = replicas.filter(|id| has_outdated_task(self, id)).collect();
         if waiting.is_empty() {
             self.old_instances(id, target.replace_before_ns).next()?;
         }

@@ -13,6 +13,7 @@ use mesita_api::agent_names::{machine_name, node_name};
 use mesita_api::resources::{Resources, Scalar};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Now, Timestamp};
+use mesita_controllers::{loss_advice, recovery_advice, transfer_reasons};
 use mesita_definitions::{AppSpec, Constraint, DependencyCondition, Instance, Operator, UsedPort};
 
 use super::instance_status::InstanceStatus;
@@ -63,7 +64,7 @@ impl Services {
     ) -> Option<PlacementFailure> {
         let target = self
             .target_version(id)
-            .filter(|target| !target.waits && self.view().transfer_reasons(id).is_empty())?;
+            .filter(|target| !target.waits && transfer_reasons(self, id).is_empty())?;
         if let Some(failure) =
             self.secret_failure(id).or_else(|| self.misplacement(id)).or_else(|| self.quota_failure(id))
         {
@@ -92,7 +93,7 @@ impl Services {
     #[must_use]
     pub fn recovery_failure(&self, id: &str) -> Option<PlacementFailure> {
         self.app(id).filter(|app| app.instances() > 0)?.named_volumes().find_map(|name| {
-            let advice = self.view().recovery_advice(name)?;
+            let advice = recovery_advice(self, name)?;
             Some(PlacementFailure {
                 reason: format!("no node that answers has its volume {name}"),
                 remedy: format!("if the machine of {name} is lost, {advice}"),
@@ -106,7 +107,7 @@ impl Services {
         let lost = locations.find(|location| self.is_host_lost(&location.host))?;
         Some(PlacementFailure {
             reason: format!("its volume {} is on {}, which is down", lost.name, self.nodes.name(&lost.host)),
-            remedy: format!("if that machine is lost, {}", self.view().loss_advice(&lost.name)),
+            remedy: format!("if that machine is lost, {}", loss_advice(self, &lost.name)),
         })
     }
 

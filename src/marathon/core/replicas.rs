@@ -3,6 +3,7 @@
 use mesita_api::deploy_policy::node_attributes::{ARCH, OS};
 use mesita_api::replicas::{LAUNCH_TEMPLATES, TEMPLATES};
 use mesita_api::v1;
+use mesita_controllers::{has_outdated_task, is_up, replica_wait, replicas_of, spread_refusal};
 use mesita_definitions::{AppSpec, Instance, writes_to_host};
 
 use super::departures::Departure;
@@ -55,9 +56,9 @@ impl Services {
 
     /// Whether an app is a replica, and most replicas of its service are healthy in their present configuration.
     pub(super) fn has_healthy_majority(&self, id: &str) -> bool {
-        let (view, all) = (self.view(), self.view().replicas(id));
+        let all = replicas_of(self, id);
         let wanted = all.first().and_then(|app| app.deploy.numbered_replicas).unwrap_or(0) as usize;
-        all.iter().filter(|app| view.is_up(app) && !view.has_outdated_task(app.id())).count() * 2
+        all.iter().filter(|app| is_up(self, app) && !has_outdated_task(self, app.id())).count() * 2
             > all.len().max(wanted)
     }
 
@@ -68,7 +69,7 @@ impl Services {
         offer: &v1::Offer,
         placed: &[Instance],
     ) -> Option<Reject> {
-        let reason = self.view().spread_refusal(app, &offer.agent_id.value, placed)?;
+        let reason = spread_refusal(self, app, &offer.agent_id.value, placed)?;
         let returns = writes_to_host(app)
             && self.apps.get(app.id())?.data_locations().any(|data| data.is_on(&offer.hostname));
         (!returns).then(|| RejectReason::UnfulfilledConstraint.because(reason))
@@ -76,11 +77,10 @@ impl Services {
 
     /// Why an update does not stop a replica yet.
     pub(super) fn replica_update_wait(&self, id: &str) -> Option<String> {
-        self.app(id)?.replica.as_ref().filter(|_| self.view().has_outdated_task(id))?;
-        let mut all = self.view().replicas(id).into_iter().filter_map(|app| self.target_version(app.id()));
+        self.app(id)?.replica.as_ref().filter(|_| has_outdated_task(self, id))?;
+        let mut all = replicas_of(self, id).into_iter().filter_map(|app| self.target_version(app.id()));
         let paused = all.find(|target| !target.waits && self.is_update_paused(target));
-        self.view()
-            .replica_wait(id)
+        replica_wait(self, id)
             .or_else(|| Some(format!("its update pauses after that of {}", paused?.app.id())))
     }
 
@@ -88,6 +88,6 @@ impl Services {
     pub(super) fn replica_reason(&self, id: &str) -> Option<String> {
         let is_drained =
             || self.instances_of(id).any(|(_, status)| status.departure == Some(Departure::Stops));
-        self.replica_update_wait(id).or_else(|| self.view().replica_wait(id).filter(|_| is_drained()))
+        self.replica_update_wait(id).or_else(|| replica_wait(self, id).filter(|_| is_drained()))
     }
 }

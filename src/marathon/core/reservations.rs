@@ -17,6 +17,7 @@ use mesita_api::v1;
 use mesita_api::v1::offer::Operation;
 use mesita_api::v1::offer::operation::{Create, Reserve, Type};
 use mesita_base::time::Now;
+use mesita_controllers::{loss_advice, volume_hold};
 use mesita_definitions::{AppSpec, Instance, Reservation, ids};
 
 use super::app_state::{AppState, FreeInstanceId};
@@ -176,7 +177,7 @@ impl Services {
         let persistent =
             reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.as_str());
         if let Some(problem) =
-            persistent.chain(target.app.named_volumes()).find_map(|name| self.view().volume_hold(name))
+            persistent.chain(target.app.named_volumes()).find_map(|name| volume_hold(self, name))
         {
             return Err(RejectReason::MissingReservation.because(problem));
         }
@@ -277,7 +278,7 @@ impl Services {
             let volume = local_volumes.volumes.first().map_or("", |volume| volume.persistence_id.as_str());
             format!(
                 "{instance_id} starts only on {host}, where its volumes are; if that machine is lost, {}",
-                self.view().loss_advice(volume)
+                loss_advice(self, volume)
             )
         };
         vacant.iter().map(shown).collect()

@@ -3,6 +3,7 @@
 use mesita_api::copies::CopyState;
 use mesita_api::metrics::{Kind, Metrics, Writer};
 use mesita_api::v1::TaskState;
+use mesita_controllers::replica_volumes;
 use mesita_definitions::AppSpec;
 use mesita_definitions::jobs::failed_run;
 
@@ -70,12 +71,8 @@ impl Services {
         let (mut schedules, mut undecided) = (Vec::new(), Vec::new());
         for (name, record) in self.records.volume_records() {
             // Each backup of replicas may come from another one.
-            let replicas: Vec<_> = self
-                .view()
-                .replica_volumes(name)
-                .into_iter()
-                .map(|(_, name)| self.records.volume(name))
-                .collect();
+            let replicas: Vec<_> =
+                replica_volumes(self, name).into_iter().map(|(_, name)| self.records.volume(name)).collect();
             let last_success = |own: &mesita_api::volume_record::Schedule| {
                 let others = replicas.iter().filter_map(|one| {
                     one.last_success(one.schedules.iter().find(|same| same.schedule.is_same(&own.schedule))?)

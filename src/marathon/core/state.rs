@@ -8,7 +8,7 @@ use mesita_api::v1::scheduler::{self, call};
 use mesita_base::deadlines::Deadlines;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_controllers::{Eviction, Jobs, Nodes, Operations, Records, Releases, Turn};
+use mesita_controllers::{Eviction, Jobs, Nodes, Operations, Records, Releases};
 use mesita_definitions::{Command, Reply, State};
 
 use super::app_state::AppState;
@@ -166,18 +166,24 @@ impl Services {
             Input::ResetDelay { app_id } => self.end_delay(&app_id),
             Input::RenewLease { app_id } => self.projects.renew_lease(&app_id, now.mono),
             Input::Pruned { round, agent_id, result } => {
-                let note =
-                    |own: &mut Releases, turn: &mut Turn<'_>| own.on_pruned(turn, round, &agent_id, result);
-                self.turn(|all| &mut all.projects, note, now, effects);
+                self.run_controller(
+                    |all| &mut all.projects,
+                    |releases, view, context| releases.on_pruned(view, context, round, &agent_id, result),
+                    now,
+                    effects,
+                );
             }
             Input::RollbackChecked { project, release, verdict } => {
                 self.projects.on_rollback_checked(&project, release, verdict);
             }
             Input::OrderAnswered { round, state } => self.operations.on_order_answered(round, state, now),
             Input::HandedOver { revision } => self.operations.on_handed_over(&self.state, revision),
-            Input::Load(sample) => {
-                self.turn(|all| &mut all.operations, |own, turn| own.on_load(turn, sample), now, effects)
-            }
+            Input::Load(sample) => self.run_controller(
+                |all| &mut all.operations,
+                |operations, view, context| operations.on_load(view, context, sample),
+                now,
+                effects,
+            ),
             Input::EndAll => {
                 self.ends_all = true;
                 self.mark_all_dirty();
@@ -210,7 +216,12 @@ impl Services {
             self.advance_deployments(effects);
         }
         self.advance_projects(now, effects);
-        self.turn(|all| &mut all.jobs, Jobs::advance, now, effects);
+        self.run_controller(
+            |all| &mut all.jobs,
+            |jobs, view, context| jobs.advance(view, context),
+            now,
+            effects,
+        );
         self.release_events(effects);
     }
 

@@ -12,6 +12,7 @@ use mesita_api::v1;
 use mesita_api::volume_orders::VolumeOrder;
 use mesita_base::time::Timestamp;
 use mesita_base::variables::last_of_each;
+use mesita_controllers::{dump_services, load_commands};
 use mesita_definitions::{
     AppSpec, CheckedPort, HealthCheckSpec, HealthProbe, HostPort, Instance, NetworkMode, PortSpec, ids,
 };
@@ -28,8 +29,8 @@ impl Services {
     /// How a node loads the archive of an order, if that is a dump. The tasks name their secrets, and lack the values.
     #[must_use]
     pub fn load_settings(&self, order: &VolumeOrder) -> Option<LoadSettings> {
-        let mut settings = self.view().load_commands(order)?;
-        for app in self.view().dump_services(&order.volumes.first()?.name) {
+        let mut settings = load_commands(self, order)?;
+        for app in dump_services(self, &order.volumes.first()?.name) {
             let instance = Instance {
                 task_id: format!("{}.load", ids::safe(app.id())),
                 agent_id: order.agent_id.clone(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use mesita_api::marathon::UnreachableStrategy;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_controllers::{find_backup, loss_advice};
 use mesita_definitions::{AppSpec, Command, Instance, State};
 
 use super::definitions::AppDefinitions;
@@ -115,7 +116,7 @@ impl Services {
         let Some(app) = self.launched_from(instance) else { return };
         let is_unnamed = |volume: &&String| !app.named_volumes().any(|name| name == *volume);
         let named = app.named_volumes().filter(|name| is_on_machine_of(&self.state, name, instance));
-        let backups = named.filter_map(|name| self.view().find_backup(name, None).ok());
+        let backups = named.filter_map(|name| find_backup(self, name, None).ok());
         let saved: Vec<&String> = backups.flat_map(|backup| &backup.volumes).collect();
         let lost = instance.volumes.iter().filter(is_unnamed).filter(|volume| !saved.contains(volume));
         let lost: Vec<String> =
@@ -143,7 +144,7 @@ impl Services {
                 }
                 Some(volume) => format!(
                     ", and waits for it, because its data is there; if that machine is lost, {}",
-                    self.view().loss_advice(volume)
+                    loss_advice(self, volume)
                 ),
                 None => String::new(),
             };

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use mesita_controllers::{loss_advice, recovery_advice, volume_hold};
 use mesita_definitions::{AppSpec, Instance};
 
 use super::instance_status::InstanceStatus;
@@ -48,7 +49,7 @@ impl Services {
             let held = app
                 .volumes_of_instance(number)
                 .filter(|_| !app.is_global)
-                .find_map(|volume| self.view().volume_hold(&volume));
+                .find_map(|volume| volume_hold(self, &volume));
             // The instance returns to these volumes soon, and must not start with others.
             if let Some(problem) =
                 held.filter(|_| app.own_volumes_of_instance(number).all(|volume| used(volume).is_none()))
@@ -144,12 +145,12 @@ impl Services {
                     "its volume {volume} is on {}, so it starts only there",
                     self.nodes.name(&location.host)
                 );
-                if let Some(advice) = self.view().recovery_advice(volume) {
+                if let Some(advice) = recovery_advice(self, volume) {
                     return format!("{reason}; if that machine is lost, {advice}");
                 }
                 // While an instance waits there, its own reason has the advice.
                 match self.is_host_lost(&location.host) && self.unreachable_reasons(id).is_empty() {
-                    true => format!("{reason}; if that machine is lost, {}", self.view().loss_advice(volume)),
+                    true => format!("{reason}; if that machine is lost, {}", loss_advice(self, volume)),
                     false => reason,
                 }
             })

@@ -1,4 +1,4 @@
-//! Gives the controllers their turns, and carries out their commands.
+//! Calls the controllers, and carries out their commands.
 
 use std::sync::Arc;
 
@@ -7,7 +7,10 @@ use mesita_api::projects::{FailureCause, ProjectChange, Verdict};
 use mesita_api::transfers::OperationRequest;
 use mesita_api::volume_record::KEY_PREFIX;
 use mesita_base::time::{Now, Timestamp};
-use mesita_controllers::{Command, Operations, PlannedRelease, Records, Releases, Turn, View};
+use mesita_controllers::{
+    Command, Context, PlannedRelease, Records, ReleasesView, app_failure, await_reports_after_restore,
+    held_services, launch_conditions, plan_release, volume_names,
+};
 use mesita_definitions::{Instance, OperationsUpdate, ReleaseOrder, State};
 use mesita_registry::core::State as RegistryState;
 use serde_json::Value;
@@ -16,27 +19,23 @@ use crate::core::app_state::AppState;
 use crate::core::{ClusterAgent, Effect, Services};
 
 impl Services {
-    /// The services as controllers read them.
-    #[must_use]
-    pub fn view(&self) -> &View {
-        self
-    }
-
     /// Lets the controller in `field` decide, and then carries out its commands. The field is empty meanwhile, so that the
     /// view can borrow all of the services.
-    pub(in crate::core) fn turn<C: Default>(
+    pub(in crate::core) fn run_controller<C: Default>(
         &mut self,
         field: fn(&mut Self) -> &mut C,
-        decide: impl FnOnce(&mut C, &mut Turn<'_>),
+        decide: impl FnOnce(&mut C, &Self, &mut Context),
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
         let mut controller = std::mem::take(field(self));
-        let mut turn = Turn { view: &*self, now, rng: self.rng.clone(), commands: Vec::new() };
-        decide(&mut controller, &mut turn);
-        let Turn { rng, commands, .. } = turn;
-        (*field(self), self.rng) = (controller, rng);
-        commands.into_iter().for_each(|command| self.carry_out(command, now, effects));
+        let mut context = Context { now, rng: self.rng.clone(), commands: Vec::new() };
+        decide(&mut controller, self, &mut context);
+        *field(self) = controller;
+        self.rng = context.rng;
+        for command in context.commands {
+            self.carry_out(command, now, effects);
+        }
     }
 
     fn carry_out(&mut self, command: Command, now: Now, effects: &mut Vec<Effect>) {
@@ -70,13 +69,21 @@ impl Services {
     pub(in crate::core) fn advance_operations(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.operations.checks_addresses() {
             let has_open_proposal = self.has_open_proposal();
-            let readdress =
-                |own: &mut Operations, turn: &mut Turn<'_>| own.readdress_instances(turn, has_open_proposal);
-            self.turn(|all| &mut all.operations, readdress, now, effects);
+            self.run_controller(
+                |all| &mut all.operations,
+                |operations, view, context| operations.readdress_instances(view, context, has_open_proposal),
+                now,
+                effects,
+            );
         }
         self.operations.begin_check(now.mono, self.jobs.is_supported() && !self.ends_all, self.committed_seq);
         while self.operations.is_checking() {
-            self.turn(|all| &mut all.operations, Operations::advance, now, effects);
+            self.run_controller(
+                |all| &mut all.operations,
+                |operations, view, context| operations.advance(view, context),
+                now,
+                effects,
+            );
         }
     }
 
@@ -86,15 +93,25 @@ impl Services {
         for release in undecided {
             // These ended tasks get successors. The framework ignores a task that it has given up or forgotten.
             self.kill_tasks(&Vec::from_iter(release.order.relaunched.iter().cloned()), now, effects);
-            self.turn(|all| &mut all.projects, |own, turn| own.advance(turn, &release), now, effects);
+            self.run_controller(
+                |all| &mut all.projects,
+                |releases, view, context| releases.advance(view, context, &release),
+                now,
+                effects,
+            );
         }
-        self.turn(|all| &mut all.projects, Releases::end_check, now, effects);
+        self.run_controller(
+            |all| &mut all.projects,
+            |releases, view, context| releases.end_check(view, context),
+            now,
+            effects,
+        );
     }
 
-    /// Plans a change that a client requests. Unlike the view, this knows whether the running deployments give way to it.
+    /// Plans a change that a client requests. Unlike [`plan_release`], this knows whether the running deployments give way to it.
     ///
     /// # Errors
-    /// Those of the view's `plan_release`.
+    /// Those of [`plan_release`].
     pub fn plan_request(
         &self,
         state: &State,
@@ -104,7 +121,7 @@ impl Services {
         deployment_id: String,
         now: Timestamp,
     ) -> Result<PlannedRelease, MarathonError> {
-        let mut planned = self.view().plan_release(state, project, change, author, deployment_id, now)?;
+        let mut planned = plan_release(self, state, project, change, author, deployment_id, now)?;
         if matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn) {
             planned.plan.force = self.projects.has_only_stale_locks(state, project, &planned.plan, now);
         }
@@ -116,11 +133,15 @@ impl Services {
         for release in self.projects.undecided_releases(&self.state) {
             let failure = release.order.started.iter().find_map(|id| {
                 let failure = self.placement_failure(id, agents, now)?;
-                Some(self.view().failure(id, None, FailureCause::NotPlaceable, failure.to_string()))
+                Some(app_failure(self, id, None, FailureCause::NotPlaceable, failure.to_string()))
             });
             if let Some(verdict) = failure.map(Verdict::Failed) {
-                let end = |own: &mut Releases, turn: &mut Turn<'_>| own.end_release(turn, &release, verdict);
-                self.turn(|all| &mut all.projects, end, now, effects);
+                self.run_controller(
+                    |all| &mut all.projects,
+                    |releases, view, context| releases.end_release(view, context, &release, verdict),
+                    now,
+                    effects,
+                );
             }
         }
     }
@@ -137,22 +158,21 @@ impl Services {
         if old.operations().revision() == new.operations().revision() {
             return;
         }
-        let held = self.view().held_services();
+        let held = held_services(self);
         let mut has_new_scale = false;
         for (key, _, value) in old.operations().records().changes(new.operations().records()) {
             has_new_scale |= Records::is_scale(key);
-            let before = key.strip_prefix(KEY_PREFIX).map(|name| (name, self.view().launch_conditions(name)));
+            let before = key.strip_prefix(KEY_PREFIX).map(|name| (name, launch_conditions(self, name)));
             self.records.take_over(key, value.map(|text| text.as_str()));
             self.records.volumes_of(key).iter().for_each(|name| self.operations.note_volume(name));
-            if let Some((name, _)) =
-                before.filter(|(name, before)| *before != self.view().launch_conditions(name))
+            if let Some((name, _)) = before.filter(|(name, before)| *before != launch_conditions(self, name))
             {
                 let users = self.references.volume_users(name).cloned().chain(self.demand.apps());
                 users.collect::<Vec<_>>().iter().for_each(|id| self.mark_dirty(id));
                 self.demand.on_relaxed_requirements();
             }
         }
-        let now_held = self.view().held_services();
+        let now_held = held_services(self);
         held.symmetric_difference(&now_held).for_each(|id| self.mark_dirty(id));
         if !held.is_subset(&now_held) || !old.volumes().changes(new.volumes()).is_empty() {
             self.demand.on_relaxed_requirements();
@@ -167,7 +187,7 @@ impl Services {
     pub(in crate::core) fn begin_release(&mut self, order: &ReleaseOrder) {
         // The user may have removed the cause of failures without changing a definition.
         for id in order.started.iter() {
-            if self.view().is_delayed(id) {
+            if ReleasesView::is_delayed(self, id) {
                 self.end_delay(id);
             }
         }
@@ -202,11 +222,11 @@ impl Services {
     /// Tells the framework whether every master understands the records of copies. Until then, copies get no stamps.
     pub fn set_copy_records(&mut self, is_supported: bool) {
         if is_supported && !std::mem::replace(&mut self.has_copy_records, true) {
-            self.view().volume_names().iter().for_each(|name| self.operations.note_volume(name));
+            volume_names(self).iter().for_each(|name| self.operations.note_volume(name));
         }
     }
 
-    /// Answers a request as [`Operations::answer`] does.
+    /// Answers a request as [`mesita_controllers::Operations::answer`] does.
     ///
     /// # Errors
     /// The request names something that does not exist, or cannot be carried out now.
@@ -225,5 +245,5 @@ impl Services {
 pub fn after_snapshot_restore(snapshot: &RegistryState, now: Timestamp) -> Option<OperationsUpdate> {
     let mut services = Services::new(Arc::clone(snapshot.service()), 0);
     services.refresh_agents(&RegistryState::default(), snapshot);
-    services.view().distrust_records(now)
+    await_reports_after_restore(&services, now)
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use mesita_base::time::{Mono, Timestamp};
 use mesita_controllers::{
-    EndedInstance, Eviction, InstanceView, Items, KnownAgent, Nodes, Records, ServicesView,
+    AppsView, ClusterView, EndedInstance, Eviction, EvictionView, InstanceView, Items, KnownAgent, Nodes,
+    OperationsView, PlacementView, Records, ReleasesView, VolumesView,
 };
 use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
 
@@ -42,41 +43,17 @@ impl InstanceStatus {
     }
 }
 
-impl ServicesView for Services {
+impl AppsView for Services {
     fn state(&self) -> &State {
         &self.state
     }
 
-    fn records(&self) -> &Records {
-        &self.records
-    }
-
-    fn has_copy_records(&self) -> bool {
-        self.has_copy_records
-    }
-
-    fn nodes(&self) -> &Nodes {
-        &self.nodes
-    }
-
-    fn has_one_node(&self) -> bool {
-        self.has_one_node
-    }
-
-    fn has_maintenance(&self, agent_id: &str) -> bool {
-        self.windows.vacates(agent_id)
-    }
-
-    fn ends_all(&self) -> bool {
+    fn is_shutting_down(&self) -> bool {
         self.ends_all
     }
 
-    fn is_confirmed(&self) -> bool {
+    fn are_tasks_reconciled(&self) -> bool {
         self.is_confirmed()
-    }
-
-    fn eviction(&self) -> Option<&Eviction> {
-        self.eviction.as_ref()
     }
 
     fn app(&self, id: &str) -> Option<&AppSpec> {
@@ -91,56 +68,68 @@ impl ServicesView for Services {
         &self.known_apps.apps
     }
 
-    fn definitions_in(&self, state: &State) -> (Apps, i64) {
-        self.definitions_in(state)
+    fn statuses(&self, id: &str) -> Items<'_, InstanceView<'_>> {
+        Box::new(self.instances_of(id).map(|(_, status)| status.view()))
+    }
+
+    fn has_unrecorded_launch(&self, id: &str) -> bool {
+        self.unrecorded(id).next().is_some()
+    }
+
+    fn missing_instances(&self, id: &str) -> u32 {
+        self.missing_ignoring_delay(id)
+    }
+
+    fn has_deployment(&self, id: &str) -> bool {
+        self.progress.is_deployed(id)
+    }
+
+    fn reasons(&self, id: &str, now: Mono) -> Vec<String> {
+        self.reasons(id, now)
+    }
+
+    fn failed_dependency(&self, id: &str) -> Option<String> {
+        self.failed_dependency(id)
+    }
+
+    fn image_problem(&self, instance: &Instance) -> Option<String> {
+        Some(self.lacks_image(&instance.app_id, &instance.agent_id, Mono::default())?.details)
+    }
+}
+
+impl ClusterView for Services {
+    fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
+    fn records(&self) -> &Records {
+        &self.records
+    }
+
+    fn has_copy_records(&self) -> bool {
+        self.has_copy_records
     }
 
     fn apps_with_volume(&self, name: &str) -> Items<'_, &String> {
         Box::new(self.references.volume_users(name))
+    }
+}
+
+impl ReleasesView for Services {
+    fn has_one_node(&self) -> bool {
+        self.has_one_node
+    }
+
+    fn definitions_in(&self, state: &State) -> (Apps, i64) {
+        self.definitions_in(state)
     }
 
     fn changed_secrets(&self, id: &str) -> BTreeSet<&str> {
         self.changed_secrets(id)
     }
 
-    fn statuses(&self, id: &str) -> Items<'_, InstanceView<'_>> {
-        Box::new(self.instances_of(id).map(|(_, status)| status.view()))
-    }
-
-    fn status_of_task(&self, task_id: &str) -> Option<InstanceView<'_>> {
-        self.status_of(&*self.instance_of(task_id)?).map(InstanceStatus::view)
-    }
-
     fn ended(&self, id: &str) -> Items<'_, EndedInstance<'_>> {
         Box::new(self.ended(id))
-    }
-
-    fn launching(&self) -> Items<'_, &Instance> {
-        Box::new(self.launching())
-    }
-
-    fn has_unrecorded(&self, id: &str) -> bool {
-        self.unrecorded(id).next().is_some()
-    }
-
-    fn unknown_tasks(&self) -> &BTreeMap<String, String> {
-        &self.unknown_tasks
-    }
-
-    fn missing_ignoring_delay(&self, id: &str) -> u32 {
-        self.missing_ignoring_delay(id)
-    }
-
-    fn is_any_missing(&self) -> bool {
-        self.demand.is_any_missing()
-    }
-
-    fn is_deployed(&self, id: &str) -> bool {
-        self.progress.is_deployed(id)
-    }
-
-    fn is_done(&self, id: &str) -> bool {
-        self.is_done(id)
     }
 
     fn is_delayed(&self, id: &str) -> bool {
@@ -167,20 +156,29 @@ impl ServicesView for Services {
         self.last_end(id, now)
     }
 
-    fn reasons(&self, id: &str, now: Mono) -> Vec<String> {
-        self.reasons(id, now)
-    }
-
     fn blocked(&self, id: &str, now: Mono) -> Option<String> {
         self.blocked(id, now)
     }
+}
 
-    fn failed_dependency(&self, id: &str) -> Option<String> {
-        self.failed_dependency(id)
+impl PlacementView for Services {
+    fn launching(&self) -> Items<'_, &Instance> {
+        Box::new(self.launching())
     }
 
-    fn image_problem(&self, instance: &Instance) -> Option<String> {
-        Some(self.lacks_image(&instance.app_id, &instance.agent_id, Mono::default())?.details)
+    fn placement_refusal(&self, app: &AppSpec, agent: &KnownAgent, others: &[Instance]) -> Option<String> {
+        let failure = refusal(app, &agent.info, others, &self.lasting_port_users(app))?;
+        Some(format!("{} ({})", failure.reason, failure.remedy))
+    }
+
+    fn planned_instance(&self, app: &AppSpec, agent: &KnownAgent) -> Instance {
+        planned_instance(app, &agent.info)
+    }
+}
+
+impl VolumesView for Services {
+    fn unknown_tasks(&self) -> &BTreeMap<String, String> {
+        &self.unknown_tasks
     }
 
     fn highest_volume_number(&self, app: &AppSpec) -> u32 {
@@ -194,27 +192,42 @@ impl ServicesView for Services {
     fn is_in_use(&self, reservation: &Reservation) -> bool {
         self.is_in_use(reservation)
     }
+}
 
-    fn has_data_on_machine(&self, instance: &Instance) -> bool {
-        has_data_on_machine(&self.state, instance)
+impl EvictionView for Services {
+    fn eviction(&self) -> Option<&Eviction> {
+        self.eviction.as_ref()
+    }
+
+    fn status_of_task(&self, task_id: &str) -> Option<InstanceView<'_>> {
+        self.status_of(&*self.instance_of(task_id)?).map(InstanceStatus::view)
+    }
+
+    fn is_done(&self, id: &str) -> bool {
+        self.is_done(id)
     }
 
     fn can_move(&self, app: &AppSpec, instance: &Instance) -> bool {
         self.departure(app, instance, true) == Some(Departure::Moves)
     }
 
-    fn placement_refusal(&self, app: &AppSpec, agent: &KnownAgent, others: &[Instance]) -> Option<String> {
-        let failure = refusal(app, &agent.info, others, &self.lasting_port_users(app))?;
-        Some(format!("{} ({})", failure.reason, failure.remedy))
-    }
-
-    fn planned_instance(&self, app: &AppSpec, agent: &KnownAgent) -> Instance {
-        planned_instance(app, &agent.info)
-    }
-
     fn keeps_spread(&self, app: &AppSpec, moved: &Instance, to: &KnownAgent, others: &[Instance]) -> bool {
         let mut groups = GroupCounts::new(app);
         others.iter().for_each(|other| groups.add(other));
         groups.at(&offer_of(&to.info)) <= groups.beside(moved)
+    }
+}
+
+impl OperationsView for Services {
+    fn has_maintenance(&self, agent_id: &str) -> bool {
+        self.windows.vacates(agent_id)
+    }
+
+    fn is_any_missing(&self) -> bool {
+        self.demand.is_any_missing()
+    }
+
+    fn has_data_on_machine(&self, instance: &Instance) -> bool {
+        has_data_on_machine(&self.state, instance)
     }
 }

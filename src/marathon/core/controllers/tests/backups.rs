@@ -3,6 +3,7 @@
 use mesita_api::metrics::to_prometheus;
 use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, TransferRequest};
 use mesita_api::volume_orders::{OrderState, Step, TransferError};
+use mesita_controllers::{all_backups, find_backup};
 use mesita_testing::metrics::parse_prometheus;
 use serde_json::json;
 
@@ -24,11 +25,7 @@ impl Disks {
 
     /// The number of backups in a directory.
     pub(super) fn kept_in(&self, directory: &str) -> usize {
-        self.nodes
-            .script
-            .core
-            .view()
-            .backups()
+        all_backups(&self.nodes.script.core)
             .iter()
             .filter(|one| one.file.to_string().contains(directory))
             .count()
@@ -78,7 +75,7 @@ fn backups_without_a_volume_do_not_push_out_the_last_one_with_it() {
     disks.nodes.script.put(&[mounting("/db", &["data:/data"])]);
     disks.run(45);
     let kept: Vec<String> =
-        disks.nodes.script.core.view().backups().iter().map(|one| one.volumes.join(" ")).collect();
+        all_backups(&disks.nodes.script.core).iter().map(|one| one.volumes.join(" ")).collect();
     assert_eq!(kept, ["data wal", "data"]);
 }
 
@@ -95,11 +92,11 @@ fn backups_of_an_empty_volume_do_not_push_out_those_of_the_lost_one() {
     let mut disks = Disks::with_database();
     disks.schedule("/far", OFTEN, 2).expect("set");
     disks.run(35);
-    let good: Vec<u64> = disks.nodes.script.core.view().backups().iter().map(|one| one.number).collect();
+    let good: Vec<u64> = all_backups(&disks.nodes.script.core).iter().map(|one| one.number).collect();
     disks.set_reachable("a", false);
     disks.give_up("data");
     disks.run(60);
-    let backups = disks.nodes.script.core.view().backups();
+    let backups = all_backups(&disks.nodes.script.core);
     let retained: Vec<u64> =
         backups.iter().filter(|one| one.is_of_earlier_volume).map(|one| one.number).collect();
     assert_eq!((retained, backups.len()), (good, 4));
@@ -172,7 +169,7 @@ fn an_old_copy_is_backed_up_without_a_stop_and_is_not_the_last_backup() {
     assert_eq!(disks.transfer(of_copy)["phase"], "done");
     let stored = disks.orders.iter().rfind(|order| matches!(order.step, Step::Store(_))).expect("an order");
     assert_eq!((stored.agent_id.as_str(), disks.nodes.script.tasks_of("/db")), ("agent-a", task));
-    assert_eq!(disks.nodes.script.core.view().find_backup("data", None).map(|last| last.number), Ok(1));
+    assert_eq!(find_backup(&disks.nodes.script.core, "data", None).map(|last| last.number), Ok(1));
 }
 
 #[test]

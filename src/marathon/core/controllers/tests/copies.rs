@@ -12,6 +12,7 @@ use mesita_api::v1;
 use mesita_api::v1::TaskState::TaskUnreachable;
 use mesita_api::v1::scheduler::call;
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
+use mesita_controllers::{await_reports_after_restore, loss_advice, old_copies, spared_volumes};
 use mesita_definitions::Command;
 use serde_json::{Value, json};
 
@@ -95,7 +96,7 @@ impl Disks {
     /// Does to the records what the restore of a snapshot does.
     pub(super) fn restore_snapshot(&mut self) {
         let script = &mut self.nodes.script;
-        let update = script.core.view().distrust_records(script.now.wall).expect("an update");
+        let update = await_reports_after_restore(&script.core, script.now.wall).expect("an update");
         script.apply(Command::Operations(Box::new(update)));
     }
 
@@ -365,17 +366,12 @@ fn the_copy_of_a_machine_that_was_cut_off_has_diverged_until_the_operator_decide
     );
     let warnings = disks.transfer(restore("data", false))["warnings"].to_string();
     assert!(warnings.contains("the backup 1 is 2m old") && warnings.contains("only cut off"), "{warnings}");
-    assert_eq!(
-        disks.nodes.script.core.view().spared_volumes("agent-a"),
-        ["data"],
-        "`down --volumes` leaves it"
-    );
+    assert_eq!(spared_volumes(&disks.nodes.script.core, "agent-a"), ["data"], "`down --volumes` leaves it");
     disks.set_reachable("a", true);
     disks.run(3);
     assert!(disks.take_warnings()[0].contains("the copy of data on node-a has diverged"));
     assert!(
-        disks.copies["a"][0].is_set_aside
-            && disks.nodes.script.core.view().spared_volumes("agent-a").is_empty()
+        disks.copies["a"][0].is_set_aside && spared_volumes(&disks.nodes.script.core, "agent-a").is_empty()
     );
 
     disks.transfer(move_to("node-a"));
@@ -415,7 +411,7 @@ fn a_removed_copy_that_returns_with_its_machine_is_an_old_one() {
     disks.run(3);
     let removal = || TransferRequest::RemoveCopy { volume: "data".to_owned(), node: id.clone() };
     assert_eq!(disks.transfer(removal())["phase"], "done");
-    assert_eq!(disks.nodes.script.core.view().old_copies("data"), []);
+    assert_eq!(old_copies(&disks.nodes.script.core, "data"), []);
     let host = disks.nodes.hosts("/db");
 
     disks.nodes.join("a");
@@ -551,11 +547,11 @@ fn the_choice_of_a_copy_names_the_machine_that_may_have_a_newer_one() {
 
     let wait = "the cluster was restored from a snapshot, and waits for node-b, which";
     assert!(disks.reasons().contains(&format!("is outdated, and {wait}")), "{}", disks.reasons());
-    let advice = disks.nodes.script.core.view().loss_advice("data");
+    let advice = loss_advice(&disks.nodes.script.core, "data");
     assert!(advice.contains(&format!("gives the data up; but {wait}")), "{advice}");
     let warnings = disks.transfer(choose(&old))["warnings"].to_string();
     assert!(warnings.contains(wait), "{warnings}");
-    assert!(!disks.nodes.script.core.view().loss_advice("data").contains("snapshot"));
+    assert!(!loss_advice(&disks.nodes.script.core, "data").contains("snapshot"));
 }
 
 #[test]
@@ -781,7 +777,7 @@ fn a_restore_takes_only_the_volumes_along_to_which_one_service_writes() {
     assert_eq!(concerned(restore("data", false)), json!([["data", "wal"], ["/db", "/report"]]));
     assert_eq!(concerned(move_to("node-c")), json!([["data", "uploads", "wal"], ["/db", "/report", "/web"]]));
 
-    let copies = disks.nodes.script.core.view().old_copies("data");
+    let copies = old_copies(&disks.nodes.script.core, "data");
     let undone = disks.transfer(choose(copies[0].id().expect("an id")));
     assert_eq!(
         undone["volumes"].as_array().map(Vec::len),

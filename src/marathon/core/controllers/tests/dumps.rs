@@ -4,6 +4,7 @@ use mesita_api::backup_policy::BACKUPS;
 use mesita_api::projects::{Leftovers, ProjectChange, Removal, ServiceDefinition};
 use mesita_api::transfers::{Progress, TransferRequest};
 use mesita_api::volume_orders::{OrderState, Step, TransferError};
+use mesita_controllers::answer_begin;
 use mesita_definitions::Command;
 use serde_json::{Value, json};
 
@@ -53,7 +54,7 @@ impl Disks {
 
     fn begin_with_load(&mut self, request: &TransferRequest, load: &str) -> Result<(), String> {
         let script = &mut self.nodes.script;
-        let begun = script.core.view().answer_begin(request, Some(load), false, script.now.wall);
+        let begun = answer_begin(&script.core, request, Some(load), false, script.now.wall);
         let (_, update) = begun.map_err(|refusal| refusal.to_string())?;
         script.apply(Command::Operations(Box::new(update.unwrap())));
         self.run(5);

@@ -6,6 +6,7 @@ use mesita_api::migration::{MachineSet, MigrationRequest, RebalanceRequest, Rout
 use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, TransferRequest};
 use mesita_api::v1::TaskState::{TaskRunning, TaskUnreachable};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
+use mesita_controllers::{all_backups, old_copies};
 use mesita_definitions::Command;
 use serde_json::{Value, json};
 
@@ -119,7 +120,7 @@ fn a_service_stops_only_for_the_last_copy_and_starts_on_the_target() {
     nodes.start_all();
     assert_eq!((nodes.hosts("/db"), &nodes.transfer(1)["phase"]), ("b".to_owned(), &json!("done")));
     let copies: Vec<String> =
-        nodes.script.core.view().old_copies("data").into_iter().map(|one| one.machine.name).collect();
+        old_copies(&nodes.script.core, "data").into_iter().map(|one| one.machine.name).collect();
     assert_eq!(copies, ["node-a"]);
 }
 
@@ -203,7 +204,7 @@ fn a_schedule_keeps_its_last_backups_and_those_of_users() {
         orders.extend(nodes.obey(61));
     }
     orders.extend(nodes.obey(10));
-    let numbers: Vec<u64> = nodes.script.core.view().backups().iter().map(|backup| backup.number).collect();
+    let numbers: Vec<u64> = all_backups(&nodes.script.core).iter().map(|backup| backup.number).collect();
     assert_eq!(numbers, [1, 4, 5]);
     let deleted = orders.iter().filter(|order| matches!(order.step, Step::Delete(_)));
     assert_eq!(deleted.map(|order| order.agent_id.as_str()).collect::<Vec<_>>(), ["agent-c", "agent-c"]);

@@ -9,6 +9,7 @@ use mesita_api::projects::{
 };
 use mesita_api::v1::TaskState;
 use mesita_api::v1::scheduler::call;
+use mesita_controllers::project_status;
 use mesita_definitions::{Command, shown_release};
 use serde_json::{Value, json};
 
@@ -259,12 +260,12 @@ fn a_new_leader_finishes_a_deletion() {
     script.new_term();
     script.settle();
     assert_eq!(script.answer_prunes(&Err("not connected".to_owned())).len(), 1);
-    assert!(script.core.view().project_status("shop", script.now.mono).is_some());
+    assert!(project_status(&script.core, "shop", script.now.mono).is_some());
     script.run_for(seconds(1));
     let asked = script.answer_prunes(&Ok(Pruned::default()));
     assert!(asked.len() == 1 && asked[0].networks && asked[0].kept.is_empty(), "{asked:?}");
     assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
-    assert_eq!(script.core.view().project_status("shop", script.now.mono), None);
+    assert_eq!(project_status(&script.core, "shop", script.now.mono), None);
 }
 
 #[test]

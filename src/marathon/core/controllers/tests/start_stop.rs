@@ -8,6 +8,7 @@ use mesita_api::projects::{
     ProjectChange, Pruned, Removal, Selection, ServiceAction, ServiceDefinition, Verdict,
 };
 use mesita_api::v1::{self, TaskState};
+use mesita_controllers::project_status;
 
 use super::releases::{apply, service};
 use crate::core::script_tests::{Script, seconds};
@@ -24,7 +25,7 @@ fn names(names: &[&str]) -> Option<BTreeSet<String>> {
 
 impl Script {
     fn task_of(&self, container: &str) -> String {
-        let status = self.core.view().project_status("shop", self.now.mono).expect("a project");
+        let status = project_status(&self.core, "shop", self.now.mono).expect("a project");
         let mut tasks = status.services.into_values().flat_map(|service| service.tasks);
         tasks.find(|task| task.container.as_deref() == Some(container)).expect("a task").task_id
     }
@@ -46,13 +47,7 @@ impl Script {
     }
 
     fn removed(&self) -> Vec<(String, u32)> {
-        self.core
-            .view()
-            .project_status("shop", self.now.mono)
-            .expect("a project")
-            .removed
-            .into_iter()
-            .collect()
+        project_status(&self.core, "shop", self.now.mono).expect("a project").removed.into_iter().collect()
     }
 }
 

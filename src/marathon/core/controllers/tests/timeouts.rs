@@ -2,6 +2,7 @@
 
 use mesita_api::projects::{Apply, FailureCause, ProjectChange, Pruned, Verdict};
 use mesita_api::v1::TaskState;
+use mesita_controllers::stopping_tasks;
 
 use super::conflicts::{deploy, only, request, with};
 use crate::core::script_tests::{Script, seconds};
@@ -26,7 +27,7 @@ fn the_grace_period_of_a_replaced_or_removed_instance_does_not_count() {
         let release = script.release(&monitored(only(&[with(name, &["data /srv/a"])]), 1_000)).release;
         script.run_for(seconds(590));
         assert_eq!(script.verdict(release), None);
-        let stopping = script.core.view().stopping_tasks(&format!("/shop/{name}"));
+        let stopping = stopping_tasks(&script.core, &format!("/shop/{name}"));
         assert_eq!(Vec::from_iter(stopping), [(script.tasks()[0].clone(), 600)]);
         script.start_all();
         script.run_for(seconds(2));
