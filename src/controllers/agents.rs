@@ -114,7 +114,7 @@ impl Nodes {
         self.agents.iter()
     }
 
-    /// False for a cluster on a developer's machine.
+    /// Whether the cluster consists of `mesita node`s, which have names. False for a cluster on a developer's machine.
     pub fn have_names(&self) -> bool {
         !self.names.is_empty()
     }

@@ -1,6 +1,7 @@
 //! All that controllers can ask of the services.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use mesita_api::projects::Prune;
@@ -35,12 +36,12 @@ pub enum Command {
     Evict(Option<Eviction>),
     /// Ask for declined offers again, because they may fit now.
     ReviveOffers,
-    /// In this round, have this agent remove what a project no longer needs.
+    /// Have the agent with this id remove what a project no longer needs. The number comes back with the answer.
     Prune(u64, String, Box<Prune>),
     /// Ask agents for the inputs of a rollback, and pass the answer to
     /// [`Releases::on_rollback_checked`](crate::Releases::on_rollback_checked).
     CheckRollback(RollbackInputs),
-    /// In this round, pass an order to a node.
+    /// Have a node do one step of work on volumes. The number comes back with the answer.
     OrderVolumes(u64, Box<VolumeOrder>),
     /// Begin to drain this agent.
     Drain(String),
@@ -55,7 +56,7 @@ pub enum Command {
         /// The agents whose nodes are asked for the requests of their ingresses.
         ingress_agents: BTreeSet<String>,
     },
-    /// Tell the operator of a problem with the data of a volume.
+    /// Tell the operator of a problem that no request would show.
     WarnOperator(String),
 }
 
@@ -82,8 +83,26 @@ pub struct Eviction {
     pub task_ids: BTreeSet<String>,
     /// The ids of the agents for the successors.
     pub to: BTreeSet<String>,
-    /// What has asked for it, in words.
-    pub cause: &'static str,
+    /// The operation that has asked for it.
+    pub cause: EvictionCause,
+}
+
+/// An operation that replaces instances on other machines. There is one eviction at a time, and each operation ends only its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictionCause {
+    /// A migration empties machines.
+    Migration,
+    /// The rebalancing evens out the load.
+    Rebalancing,
+}
+
+impl fmt::Display for EvictionCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Migration => "the migration",
+            Self::Rebalancing => "the rebalancing",
+        })
+    }
 }
 
 impl Context {

@@ -39,7 +39,7 @@ pub struct InstanceView<'a> {
     /// It should not stay on its agent.
     pub must_move: bool,
     /// The task runs, and is not about to end.
-    pub is_probed: bool,
+    pub keeps_running: bool,
     /// The task does what it should.
     pub is_healthy_or_completed: bool,
     /// It can take over the work of another instance.
@@ -77,13 +77,18 @@ pub struct EndedInstance<'a> {
 /// Describes an end: "completed", or "failed (exit status 3)".
 #[must_use]
 pub fn describe(end: &InstanceEnd) -> String {
+    // The stored form of an end has no field for these two causes. Agents mark them by fixed beginnings of the message.
     let cause = if exceeded_memory(&end.message) { "memory limit exceeded, " } else { "" };
-    match (end.succeeded, end.exit_code, end.signal) {
-        (true, ..) => "completed".to_owned(),
-        _ if was_stopped_in_engine(&end.message) => "was stopped outside of mesita".to_owned(),
-        (false, Some(code), _) => format!("failed ({cause}exit status {code})"),
-        (false, None, Some(signal)) => format!("failed ({cause}signal {signal})"),
-        (false, None, None) => format!("failed ({})", end.message),
+    if end.succeeded {
+        "completed".to_owned()
+    } else if was_stopped_in_engine(&end.message) {
+        "was stopped outside of mesita".to_owned()
+    } else if let Some(code) = end.exit_code {
+        format!("failed ({cause}exit status {code})")
+    } else if let Some(signal) = end.signal {
+        format!("failed ({cause}signal {signal})")
+    } else {
+        format!("failed ({})", end.message)
     }
 }
 

@@ -1,4 +1,7 @@
 //! What the replicas of a service ask of each other: only one is down by plan, the primary goes last, and they keep apart.
+//!
+//! A *replica* is an app with one instance and volumes of its own, such as `/shop/db-2` of the service `/shop/db`. A check
+//! in its container reports whether it is the primary. A *transfer* is a move, a backup or a restore of volumes.
 
 use mesita_api::deploy_policy::NodeProperty;
 use mesita_api::replicas::Role;
@@ -8,6 +11,15 @@ use mesita_definitions::{AppSpec, Instance};
 
 use crate::operations::{machine_loads, room_refusal, transfer_of};
 use crate::{AppsView, ClusterView, Health, KnownAgent, PlacementView};
+
+/// How many other replicas are near an agent. Less is better, and earlier fields weigh more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NearbyReplicas {
+    on_host: usize,
+    /// A replica counts once for the same zone, and once for each attribute in its `spread` with the same value.
+    in_zones: usize,
+    on_agent: usize,
+}
 
 /// Whether a transfer stops or pauses its services, and could as well do so later. A restore must also work while they are broken.
 pub(crate) fn is_planned_stop(transfer: &Transfer) -> bool {
@@ -20,7 +32,7 @@ pub(crate) fn has_primary(app: &AppSpec) -> bool {
     app.replica.as_ref().is_some_and(|replica| replica.has_primary)
 }
 
-/// All replicas of the service to which an app belongs. None if it is no replica.
+/// All replicas of the service to which an app belongs. Empty if it is no replica.
 pub fn replicas_of<'a>(view: &'a dyn AppsView, id: &str) -> Vec<&'a AppSpec> {
     match view.app(id).and_then(AppSpec::replica_set_id) {
         Some(set) => replicas_of_service(view, set),
@@ -28,7 +40,7 @@ pub fn replicas_of<'a>(view: &'a dyn AppsView, id: &str) -> Vec<&'a AppSpec> {
     }
 }
 
-/// The same for the id that they share, such as `/shop/db`.
+/// All replicas of the service with this id, such as `/shop/db`.
 pub(crate) fn replicas_of_service<'a>(view: &'a dyn AppsView, set: &str) -> Vec<&'a AppSpec> {
     let apps = view.app_ids_from(set).take_while(|id| id.starts_with(set)).filter_map(|id| view.app(id));
     apps.filter(|app| app.replica_set_id() == Some(set)).collect()
@@ -78,8 +90,10 @@ pub(crate) fn removed_replica(view: &dyn AppsView, app: &AppSpec) -> Option<Stri
 pub fn is_up(view: &dyn ClusterView, app: &AppSpec) -> bool {
     let mut transfers = app.volumes().filter_map(|volume| transfer_of(view, volume));
     app.instances() > 0
-        && view.statuses(app.id()).any(|status| status.is_ready && status.is_probed)
-        && !transfers.any(|one| one.holds_services() || one.phase == Phase::Finishing && is_planned_stop(one))
+        && view.statuses(app.id()).any(|status| status.is_ready && status.keeps_running)
+        && !transfers.any(|transfer| {
+            transfer.holds_services() || (transfer.phase == Phase::Finishing && is_planned_stop(transfer))
+        })
 }
 
 /// Whether an app has a task of an earlier configuration.
@@ -89,22 +103,31 @@ pub fn has_outdated_task(view: &dyn AppsView, id: &str) -> bool {
 
 /// Why no update, drain or transfer may stop a replica now. A user who stops or removes it is obeyed.
 pub fn replica_wait(view: &dyn ClusterView, id: &str) -> Option<String> {
-    let app = view
-        .app(id)
-        .filter(|app| app.replica.is_some() && app.instances() > 0 && !view.is_shutting_down())?;
+    let app = view.app(id)?;
+    if app.replica.is_none() || app.instances() == 0 || view.is_shutting_down() {
+        return None;
+    }
     // The record of a task that a new leader has not heard of may be old.
-    let own =
-        view.statuses(id).find(|own| own.is_probed || !own.confirmed && !own.is_over && !own.killing)?;
-    // It may need the update to recover. But it may also be unhealthy because it has lost its primary, and be the next one.
+    let own = view
+        .statuses(id)
+        .find(|own| own.keeps_running || (!own.confirmed && !own.is_over && !own.killing))?;
+    // An unhealthy replica may need the update to recover, so the others need not be healthy. They must run, though: it may be
+    // unhealthy only because it has lost its primary, and be the next one.
     let is_repair = own.health == Health::Unhealthy
         && has_outdated_task(view, id)
         && view.nodes().get(&own.instance.agent_id).is_some_and(KnownAgent::takes_tasks);
-    let is_down = |other: &&AppSpec| match is_repair {
-        true => !view.statuses(other.id()).any(|status| status.is_probed && status.confirmed),
-        false => !is_up(view, other),
+    let is_down = |other: &&AppSpec| {
+        if is_repair {
+            !view.statuses(other.id()).any(|status| status.keeps_running && status.confirmed)
+        } else {
+            !is_up(view, other)
+        }
     };
     // The transfer of a volume that replicas share must stop them all.
-    let held = app.volumes().filter_map(|volume| transfer_of(view, volume)).find(|one| one.holds_services());
+    let held = app
+        .volumes()
+        .filter_map(|volume| transfer_of(view, volume))
+        .find(|transfer| transfer.holds_services());
     let mut others = replicas_of(view, id).into_iter().filter(|other| {
         other.id() != id && held.is_none_or(|held| held.services.iter().all(|one| one != other.id()))
     });
@@ -114,18 +137,22 @@ pub fn replica_wait(view: &dyn ClusterView, id: &str) -> Option<String> {
             "{id} runs on until {down} is healthy, because only one replica may be down; `mesita stop` overrules that"
         ));
     }
-    let next = others.find(|other| {
-        is_primary(view, id) && !is_primary(view, other.id()) && has_outdated_task(view, other.id())
-    })?;
+    if !is_primary(view, id) {
+        return None;
+    }
+    let next = others.find(|other| !is_primary(view, other.id()) && has_outdated_task(view, other.id()))?;
     Some(format!("{id} is the primary, and runs on until {} is updated", next.id()))
 }
 
-/// The same for the services that a transfer is about to stop.
+/// Why a transfer must not stop its services now: [`replica_wait`] for each of them.
 pub(crate) fn transfer_wait(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> {
-    transfer.services.iter().filter(|_| is_planned_stop(transfer)).find_map(|id| replica_wait(view, id))
+    if !is_planned_stop(transfer) {
+        return None;
+    }
+    transfer.services.iter().find_map(|id| replica_wait(view, id))
 }
 
-/// The volumes that the replicas have in the place of a volume of one of them. Without a primary there are none, because
+/// Each replica with its counterpart of a volume, such as `data-1` and `data-2`. Without a primary there are none, because
 /// nothing says that the replicas have the same data: they may be shards.
 pub fn replica_volumes<'a>(view: &'a dyn ClusterView, volume: &str) -> Vec<(&'a AppSpec, &'a str)> {
     let owners = view.apps_with_volume(volume).filter_map(|id| view.app(id)).filter(|app| has_primary(app));
@@ -142,8 +169,8 @@ pub(crate) fn replicas_near(
     id: &str,
     agent: &KnownAgent,
     placed: &[Instance],
-) -> [usize; 3] {
-    let mut counts = [0; 3];
+) -> NearbyReplicas {
+    let mut counts = NearbyReplicas::default();
     for other in replicas_of(view, id).into_iter().filter(|other| other.id() != id) {
         let mut instances = view.live_instances(other.id()).chain(view.launching()).chain(placed);
         let of_task = instances.find(|one| one.app_id == other.id()).map(|one| (&one.host, &one.agent_id));
@@ -152,17 +179,11 @@ pub(crate) fn replicas_near(
             .find_map(|volume| view.state().volumes().get(volume))
             .map(|one| (&one.host, &one.agent_id));
         let Some((host, agent_id)) = of_task.or(of_data) else { continue };
-        let labels = other.deploy.spread.iter().filter_map(|text| match NodeProperty::parse(text)? {
-            NodeProperty::Attribute(name) => Some(name),
-            NodeProperty::Name => None,
-        });
-        let zones = |agent: &KnownAgent| {
-            labels.clone().map(|name| agent.text_attribute(&name)).chain([agent.zone()]).collect::<Vec<_>>()
-        };
-        let pairs = view.nodes().get(agent_id).into_iter().flat_map(zones).zip(zones(agent));
-        counts[0] += usize::from(*host == agent.info.hostname);
-        counts[1] += pairs.filter(|(theirs, own)| own.is_some() && theirs == own).count();
-        counts[2] += usize::from(agent_id == agent.id());
+        counts.on_host += usize::from(*host == agent.info.hostname);
+        counts.on_agent += usize::from(agent_id == agent.id());
+        if let Some(their_agent) = view.nodes().get(agent_id) {
+            counts.in_zones += shared_zones(other, agent, their_agent);
+        }
     }
     counts
 }
@@ -176,23 +197,39 @@ pub fn spread_refusal(
 ) -> Option<String> {
     app.replica.as_ref()?;
     let here = replicas_near(view, app.id(), view.nodes().get(agent_id)?, placed);
-    let home = app.volumes().find_map(|volume| view.state().volumes().get(volume));
-    if home.is_none()
+    let location = app.volumes().find_map(|volume| view.state().volumes().get(volume));
+    if location.is_none()
         && app.is_placed()
-        && app.deploy.instances_per_node().is_some_and(|most| here[2] >= most)
+        && app.deploy.instances_per_node().is_some_and(|most| here.on_agent >= most)
     {
         return Some("it has as many replicas as max_replicas_per_node allows".to_owned());
     }
     let loads = std::cell::LazyCell::new(|| machine_loads(view));
     let better = view.nodes().active().find(|agent| {
-        home.is_none_or(|home| home.host == agent.info.hostname)
-            && replicas_near(view, app.id(), agent, placed) < here
-            && view
-                .image_problem(&Instance { app_id: app.id().to_owned(), ..view.planned_instance(app, agent) })
-                .is_none()
-            && loads
-                .get(agent.id())
-                .is_some_and(|load| room_refusal(view, app, agent, &[], load.with(app, 1)).is_none())
+        let can_reach_data = location.is_none_or(|location| location.host == agent.info.hostname);
+        if !can_reach_data || replicas_near(view, app.id(), agent, placed) >= here {
+            return false;
+        }
+        let instance = Instance { app_id: app.id().to_owned(), ..view.planned_instance(app, agent) };
+        if view.image_problem(&instance).is_some() {
+            return false;
+        }
+        let Some(load) = loads.get(agent.id()) else { return false };
+        room_refusal(view, app, agent, &[], load.with(app, 1)).is_none()
     })?;
     Some(format!("{} is further from the other replicas", better.machine().name))
+}
+
+/// In how many of these two agents are alike: their zone, and the attributes over which an app spreads.
+fn shared_zones(app: &AppSpec, one: &KnownAgent, other: &KnownAgent) -> usize {
+    let is_shared = |own: Option<String>, theirs: Option<String>| own.is_some() && own == theirs;
+    let mut count = usize::from(is_shared(one.zone(), other.zone()));
+    for property in &app.deploy.spread {
+        if let Some(NodeProperty::Attribute(name)) = NodeProperty::parse(property)
+            && is_shared(one.text_attribute(&name), other.text_attribute(&name))
+        {
+            count += 1;
+        }
+    }
+    count
 }

@@ -1,4 +1,9 @@
 //! Decides the next update of one job.
+//!
+//! A *job* is an app without instances that has a schedule. Each due time becomes a *run*, which is open until it has an
+//! outcome. A run has one *attempt* and perhaps retries; each attempt is an app of its own with one task.
+//! [`JobDraft::advance`] ends and begins attempts and adds the run that is due, and [`JobDraft::finish`] returns all of
+//! that as one update.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,6 +44,7 @@ pub(super) struct JobDraft<'a> {
     now: Timestamp,
     /// The runs that were open, and new ones, the oldest first.
     runs: Vec<Run>,
+    /// The numbers of the runs that the update must record.
     changed: BTreeSet<u64>,
     update: JobUpdate,
 }
@@ -72,10 +78,12 @@ impl<'a> JobDraft<'a> {
     /// Does all that is due.
     pub(super) fn advance(&mut self) {
         // A new leader does not know yet whether an earlier run has ended.
-        let attempts = self.runs.iter().filter_map(|run| run.attempts.last());
-        let mut statuses = attempts.flat_map(|attempt| self.view.statuses(&attempt.app_id));
-        let is_unsure = statuses.any(|status| !status.confirmed && !status.is_over);
-        drop(statuses);
+        let is_unsure = self
+            .runs
+            .iter()
+            .filter_map(|run| run.attempts.last())
+            .flat_map(|attempt| self.view.statuses(&attempt.app_id))
+            .any(|status| !status.confirmed && !status.is_over);
         if is_unsure || self.view.is_damaged(&self.update.job_id) {
             return;
         }
@@ -95,7 +103,8 @@ impl<'a> JobDraft<'a> {
         let changed = self.runs.iter().filter(|run| self.changed.contains(&run.number));
         self.update.runs = changed.map(run_record).collect();
         let update = self.update;
-        (!update.runs.is_empty() || update.done_until_ns.is_some() || update.forgets_job).then_some(update)
+        let has_changes = !update.runs.is_empty() || update.done_until_ns.is_some() || update.forgets_job;
+        if has_changes { Some(update) } else { None }
     }
 
     pub(super) fn has_open_runs(&self) -> bool {
@@ -114,23 +123,30 @@ impl<'a> JobDraft<'a> {
     /// The time up to which the schedule is done. A new, changed or resumed schedule owes no runs for earlier times.
     fn done_until(&self) -> Timestamp {
         let recorded = self.record.map_or(0, |record| record.done_until_ns);
-        let entry = self.state.apps().get(&self.update.job_id).filter(|_| self.new_timetable().is_some());
-        Timestamp::from_nanos(recorded.max(entry.map_or(0, |entry| entry.current.version_ns)))
+        if self.new_timetable().is_some()
+            && let Some(entry) = self.state.apps().get(&self.update.job_id)
+        {
+            return Timestamp::from_nanos(recorded.max(entry.current.version_ns));
+        }
+        Timestamp::from_nanos(recorded)
     }
 
     /// The text that stands for the times of the job, if its record has another one.
     fn new_timetable(&self) -> Option<String> {
         let JobDefinition { schedule, timetable, .. } = self.definition?;
-        let text = timetable.as_ref().map(|_| format!("{} {}", schedule.cron, schedule.zone()));
-        Some(text.unwrap_or_default())
-            .filter(|text| self.record.is_none_or(|record| record.timetable != *text))
+        // A stopped job has no times.
+        let text = match timetable {
+            Some(_) => format!("{} {}", schedule.cron, schedule.zone()),
+            None => String::new(),
+        };
+        if self.record.is_some_and(|record| record.timetable == text) { None } else { Some(text) }
     }
 
     fn add_due_run(&mut self) {
         let Some(definition) = self.definition else { return };
         if let Some(text) = self.new_timetable() {
-            (self.update.done_until_ns, self.update.timetable) =
-                (Some(self.done_until().nanos()), Some(text));
+            self.update.done_until_ns = Some(self.done_until().nanos());
+            self.update.timetable = Some(text);
         }
         let Some(due) = self.next_due().filter(|due| *due <= self.now) else { return };
         let delay = self.now.since(due);
@@ -158,8 +174,9 @@ impl<'a> JobDraft<'a> {
             Overlap::Replace => false,
             Overlap::Allow => self.open().count() >= MAX_OPEN_RUNS,
         };
-        let (number, index) = (self.record.map_or(0, |record| record.last_number) + 1, self.runs.len());
-        let outcome = is_skipped.then_some(Outcome::Skipped);
+        let number = self.record.map_or(0, |record| record.last_number) + 1;
+        let index = self.runs.len();
+        let outcome = if is_skipped { Some(Outcome::Skipped) } else { None };
         self.changed.insert(number);
         self.runs.push(Run { number, due: Time(due), author, outcome, ..Run::default() });
         &mut self.runs[index]
@@ -177,6 +194,7 @@ impl<'a> JobDraft<'a> {
         }
     }
 
+    /// Ends the attempt of an open run if that is over. Then gives the run its outcome, or begins its next attempt.
     fn advance_run(&mut self, index: usize) {
         let is_followed = self.runs[index + 1..].iter().any(|later| later.outcome.is_none());
         let abort = match self.definition {
@@ -208,11 +226,11 @@ impl<'a> JobDraft<'a> {
         }
         let delay =
             schedule.and_then(|schedule| schedule.retry_delay).map_or(DEFAULT_RETRY_DELAY, |one| one.0);
-        let has_turn =
-            self.overlap() == Overlap::Allow || self.runs[..index].iter().all(|one| one.outcome.is_some());
+        let is_next_in_queue =
+            self.overlap() == Overlap::Allow || self.runs[..index].iter().all(|run| run.outcome.is_some());
         // An end in the future means that the clock was set back.
         let has_paused = end.is_none_or(|end| self.now.since(end.time.0) >= delay || end.time.0 > self.now);
-        if has_turn && has_paused && !self.view.is_shutting_down() {
+        if is_next_in_queue && has_paused && !self.view.is_shutting_down() {
             self.begin_attempt(index);
         }
     }
@@ -234,7 +252,8 @@ impl<'a> JobDraft<'a> {
         let status = status_of_attempt(self.view, id);
         if let Some(end) = status.and_then(|status| status.instance.end.as_ref()) {
             let outcome = if end.succeeded { Outcome::Succeeded } else { Outcome::Failed };
-            let exit_code = (end.succeeded || end.exit_code.or(end.signal).is_some()).then(|| exit_code(end));
+            let has_exited = end.succeeded || end.exit_code.is_some() || end.signal.is_some();
+            let exit_code = if has_exited { Some(exit_code(end)) } else { None };
             return Some(AttemptEnd {
                 exit_code,
                 ..self.end(outcome, format!("its task {}", describe(end)))
@@ -258,8 +277,11 @@ impl<'a> JobDraft<'a> {
             Some(started) => (started, timeout?, "it has not ended"),
             None => (attempt.created.0, START_TIMEOUT, "it has not started"),
         };
-        let message = || format!("{problem} within {}", mesita_api::config::duration::text(limit));
-        (self.now.since(since) >= limit).then(|| self.end(Outcome::TimedOut, message()))
+        if self.now.since(since) < limit {
+            return None;
+        }
+        let message = format!("{problem} within {}", mesita_api::config::duration::text(limit));
+        Some(self.end(Outcome::TimedOut, message))
     }
 
     /// Ends the open attempt with this app. The next update closes or retries its run.
@@ -273,7 +295,8 @@ impl<'a> JobDraft<'a> {
     fn end_attempt(&mut self, index: usize, end: AttemptEnd) {
         let run = &mut self.runs[index];
         let Some(attempt) = run.attempts.last_mut() else { return };
-        (attempt.task, attempt.end) = (task_of_attempt(self.view, &attempt.app_id), Some(end));
+        attempt.task = task_of_attempt(self.view, &attempt.app_id);
+        attempt.end = Some(end);
         self.update.started.retain(|version| version.id != attempt.app_id);
         self.update.removed.push(attempt.app_id.clone());
         self.changed.insert(run.number);
@@ -287,18 +310,24 @@ impl<'a> JobDraft<'a> {
             earlier => format!("{}-{}", run.number, earlier + 1),
         };
         let app_id = format!("{}-run-{suffix}", self.update.job_id);
-        let app = match self.state.apps().contains_key(&app_id) {
-            true => Err(format!("another app has the id {app_id}")),
-            false => app_of_attempt(&definition.app, &suffix, self.now).map_err(|error| error.to_string()),
-        };
-        let end = app.as_ref().err().map(|problem| self.end(Outcome::Failed, problem.clone()));
-        let app_id = if end.is_none() { app_id } else { String::new() };
-        self.update.started.extend(app);
+        let mut attempt = Attempt { app_id: String::new(), created: Time(self.now), task: None, end: None };
+        if self.state.apps().contains_key(&app_id) {
+            attempt.end = Some(self.end(Outcome::Failed, format!("another app has the id {app_id}")));
+        } else {
+            match app_of_attempt(&definition.app, &suffix, self.now) {
+                Ok(app) => {
+                    attempt.app_id = app_id;
+                    self.update.started.push(app);
+                }
+                Err(error) => attempt.end = Some(self.end(Outcome::Failed, error.to_string())),
+            }
+        }
         self.changed.insert(run.number);
-        self.runs[index].attempts.push(Attempt { app_id, created: Time(self.now), task: None, end });
+        self.runs[index].attempts.push(attempt);
     }
 }
 
+/// The instance of an attempt. Among several, one with a recorded end counts, and then one that is not being removed.
 fn status_of_attempt<'a>(view: &'a dyn AppsView, app_id: &str) -> Option<InstanceView<'a>> {
     view.statuses(app_id).max_by_key(|status| (status.instance.end.is_some(), !status.removal_proposed))
 }

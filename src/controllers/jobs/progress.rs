@@ -1,4 +1,8 @@
 //! Follows the jobs and their records, and proposes what is due.
+//!
+//! A *job* is an app without instances whose label has a schedule. Each due time becomes a *run*, and each *attempt* of a
+//! run is an app with one task. [`Jobs::on_state`] wakes the jobs that have changed, and [`Jobs::advance`] has a
+//! [`JobDraft`] decide for each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,7 +65,7 @@ pub struct Jobs {
 impl Jobs {
     /// When the next check is due even if nothing happens.
     pub fn next_deadline(&self) -> Option<Mono> {
-        self.next_check.filter(|_| self.is_supported)
+        if self.is_supported { self.next_check } else { None }
     }
 
     /// Whether every master understands the records of jobs, which came together with those of operations.
@@ -69,7 +73,7 @@ impl Jobs {
         self.is_supported
     }
 
-    /// Sets that. Until they do, no job runs.
+    /// Notes whether every master understands the records of jobs. Until they do, no job runs.
     pub fn set_supported(&mut self, is_supported: bool) {
         self.is_supported = is_supported;
     }
@@ -132,7 +136,7 @@ impl Jobs {
             let sleep = next.map_or(longest, |due| due.since(now.wall).min(longest));
             let update = draft.finish();
             // The registry applies the update or has applied another one. Either change wakes the job.
-            let wake = update.is_none().then(|| now.mono.after(sleep));
+            let wake = if update.is_some() { None } else { Some(now.mono.after(sleep)) };
             self.jobs.entry(id).or_default().wake = wake;
             if let Some(update) = update {
                 context.propose(Proposal::Job(Box::new(update)));
@@ -144,23 +148,29 @@ impl Jobs {
     /// Ends the attempt of an instance that is about to be removed, unless its task cannot have run. This removes the app of the
     /// attempt before its instance, so that no leader launches it a second time.
     pub fn interrupt(&self, view: &dyn AppsView, status: InstanceView<'_>) -> Option<JobUpdate> {
+        if status.is_over {
+            return None;
+        }
         let app_id = &status.instance.app_id;
-        let id = view.stored_apps().get(app_id)?.definition.labels.get(JOB).filter(|_| !status.is_over)?;
+        let id = view.stored_apps().get(app_id)?.definition.labels.get(JOB)?;
         let (outcome, message) = interruption(view, &status)?;
         let mut draft = JobDraft::new(self, view, view.state(), id, self.last_time);
         draft.interrupt(app_id, outcome, message);
+        // Without a revision, the registry applies the update whatever else has changed.
         Some(JobUpdate { revision: None, ..draft.finish()? })
     }
 }
 
 /// What has become of a task that has no exit code. `None` if it has never reached its agent.
 fn interruption(view: &dyn AppsView, status: &InstanceView<'_>) -> Option<(Outcome, String)> {
-    let (instance, has_run) = (&status.instance, status.started.is_some());
-    let (host, state) = (&instance.host, status.state.as_str_name());
+    let instance = &status.instance;
+    let has_run = status.started.is_some();
+    let host = &instance.host;
+    let state = status.state.as_str_name();
+    if status.killing && has_run && !view.is_shutting_down() {
+        return Some((Outcome::Cancelled, "its task was killed".to_owned()));
+    }
     Some(match status.state {
-        _ if status.killing && has_run && !view.is_shutting_down() => {
-            (Outcome::Cancelled, "its task was killed".to_owned())
-        }
         TaskState::TaskFailed | TaskState::TaskError if !has_run => {
             let missing = view.image_problem(instance).map(|problem| format!(": {problem}"));
             (Outcome::Failed, format!("its task could not start on {host}{}", missing.unwrap_or_default()))

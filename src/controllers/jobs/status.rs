@@ -21,6 +21,7 @@ impl Jobs {
             job.runs.retain(|run| run.outcome.is_none() || Some(run.number) == last);
             job
         };
+        // A job without a status has been removed, or its schedule cannot be read, of which `Jobs::advance` warns.
         self.ids().filter_map(|id| self.job_status(view, id, now).ok()).map(summary).collect()
     }
 
@@ -71,11 +72,12 @@ impl Jobs {
         self.job(id)?;
         let mut draft = JobDraft::new(self, view, state, id, now);
         let run = draft.add_run(now, Some(author.to_owned())).clone();
-        let update = draft.finish().filter(|_| run.outcome.is_none());
-        update.map(|update| (update, run)).ok_or_else(|| {
-            let remedy = "wait for its end, or change `overlap` in the schedule";
-            MarathonError::Exists(format!("an earlier run of {id} is still open; {remedy}"))
-        })
+        let is_skipped = run.outcome.is_some();
+        if !is_skipped && let Some(update) = draft.finish() {
+            return Ok((update, run));
+        }
+        let remedy = "wait for its end, or change `overlap` in the schedule";
+        Err(MarathonError::Exists(format!("an earlier run of {id} is still open; {remedy}")))
     }
 
     fn job(&self, id: &str) -> Result<&JobDefinition, MarathonError> {

@@ -4,8 +4,8 @@
 //! machine it is, and the address lets the agents of one machine share its engine and its ports. Addresses can be compared
 //! only because the leader keeps them current:
 //!
-//! - [`readdress_volumes`] changes the places of volumes, their copies and the open transfers in one update. It is the
-//!   first part of each check of the operations, so no other part sees a volume with two addresses.
+//! - [`readdress_volumes`] changes the locations of volumes, their copies and the open transfers in one update. It is the
+//!   first stage of each check of the operations, so no other stage sees a volume with two addresses.
 //! - [`Operations::readdress_instances`] changes instances and reservations. Until then, [`Operations::address_refusal`]
 //!   keeps launches from the machine, because they would overlook the ports and the data that its instances use.
 
@@ -59,9 +59,10 @@ impl Operations {
         let instances: Vec<Instance> = readdressed_instances(view).collect();
         let reservations = readdressed_reservations(view);
         if instances.is_empty() && reservations.is_empty() {
-            if std::mem::take(&mut self.addresses) == AddressCheck::Recording {
+            if self.addresses == AddressCheck::Recording {
                 context.commands.push(Command::ReviveOffers);
             }
+            self.addresses = AddressCheck::Done;
             return;
         }
         self.addresses = AddressCheck::Recording;
@@ -90,7 +91,7 @@ impl Operations {
 /// The address of an agent, if it is not the `recorded` one any more.
 fn new_address(view: &dyn ClusterView, agent_id: &str, recorded: &str) -> Option<String> {
     let address = view.nodes().address(agent_id, recorded);
-    (address != recorded).then(|| address.to_owned())
+    if address == recorded { None } else { Some(address.to_owned()) }
 }
 
 /// The instances that have an old address, each with the new one.
@@ -101,7 +102,10 @@ fn readdressed_instances(view: &dyn ClusterView) -> impl Iterator<Item = Instanc
         // The registry refuses an instance of a removed app, and would give a place to a volume that a user has given up.
         let is_recordable = state.apps().contains_key(&instance.app_id)
             && instance.volumes.iter().all(|name| state.volumes().contains_key(name));
-        is_recordable.then(|| Instance { host, ..Instance::clone(instance) })
+        if !is_recordable {
+            return None;
+        }
+        Some(Instance { host, ..Instance::clone(instance) })
     })
 }
 
@@ -118,7 +122,7 @@ fn readdressed_reservations(view: &dyn ClusterView) -> Vec<Reservation> {
     readdressed.collect()
 }
 
-/// The update that gives new addresses to the places of volumes, their copies and the open transfers.
+/// The update that gives new addresses to the locations of volumes, their copies and the open transfers.
 pub(super) fn readdress_volumes(view: &dyn ClusterView) -> Option<RecordsDraft> {
     let records = view.records();
     let is_outdated = |machine: &Machine| new_address(view, &machine.agent_id, &machine.host).is_some();
@@ -126,7 +130,7 @@ pub(super) fn readdress_volumes(view: &dyn ClusterView) -> Option<RecordsDraft> 
     for place in view.state().volumes().values() {
         if let Some(host) = new_address(view, &place.agent_id, &place.host) {
             draft.update.volumes.push(VolumeLocation { host, ..place.clone() });
-            // A `volume rm` that the registry has not recorded yet must not be undone.
+            // The registry applies this only if the volume still has a location, so it cannot undo a concurrent `volume rm`.
             draft.update.placed_volumes.push(place.name.clone());
         }
     }
@@ -147,7 +151,7 @@ pub(super) fn readdress_volumes(view: &dyn ClusterView) -> Option<RecordsDraft> 
             draft.put_transfer(&transfer);
         }
     }
-    draft.has_changes().then_some(draft)
+    draft.if_changed()
 }
 
 fn readdress(view: &dyn ClusterView, machine: &mut Machine) {

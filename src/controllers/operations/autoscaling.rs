@@ -2,6 +2,10 @@
 //!
 //! The number is a record of its own, and no new version of the app. So a deployment keeps it, and the history of versions
 //! stays that of the user's changes.
+//!
+//! [`Autoscaler::advance`] asks for a sample of the counters every few seconds. [`Autoscaler::on_load`] turns each two
+//! samples into a recommended number. An app grows when the last recommendations agree on that, and shrinks when all of a
+//! whole cool-down do.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -45,6 +49,7 @@ pub struct Scale {
 pub(super) struct Autoscaler {
     /// By the ids of the apps that have a policy.
     apps: BTreeMap<String, Recommendations>,
+    /// The last sample, with its time.
     last: Option<(Mono, LoadSample)>,
     next_sample: Option<Mono>,
     is_measuring: bool,
@@ -60,21 +65,33 @@ struct Recommendation {
     instances: u32,
     /// The load in words.
     load: String,
+    /// Whether all counters were known.
+    is_complete: bool,
+}
+
+/// What the autoscaler does with an app now.
+struct Decision {
+    /// The new number of instances. `None` if the number stays.
+    scale_to: Option<u32>,
+    reason: String,
 }
 
 /// The policy that applies to an app now.
 fn policy_of(app: &AppSpec) -> Option<AutoscalePolicy> {
     let applies = app.instances() > 0 && !app.deploy.global && !app.definition.labels.contains_key(ONE_OFF);
-    app.deploy.autoscale.filter(|_| applies)
+    if applies { app.deploy.autoscale } else { None }
 }
 
 impl Scale {
     /// The definition with the number of instances that should run.
     pub fn apply(scale: Option<&Self>, app: Arc<AppSpec>) -> Arc<AppSpec> {
         let Some(policy) = policy_of(&app) else { return app };
-        let (mut app, defined) = (AppSpec::clone(&app), app.definition.instances);
-        app.definition.instances = policy
-            .limit(scale.filter(|scale| scale.defined == defined).map_or(defined, |scale| scale.instances));
+        let mut app = AppSpec::clone(&app);
+        let wanted = match scale {
+            Some(scale) if scale.defined == app.definition.instances => scale.instances,
+            _ => app.definition.instances,
+        };
+        app.definition.instances = policy.limit(wanted);
         Arc::new(app)
     }
 }
@@ -82,41 +99,44 @@ impl Scale {
 impl Autoscaler {
     /// Notes whether an app has a policy. Returns whether that has changed.
     pub(super) fn note_app(&mut self, id: &str, app: Option<&AppSpec>) -> bool {
-        let is_changed = app.and_then(policy_of).is_some() != self.apps.contains_key(id);
-        if is_changed && self.apps.remove(id).is_none() {
-            self.apps.insert(id.to_owned(), Recommendations::new());
+        let had_policy = self.apps.contains_key(id);
+        let has_policy = app.and_then(policy_of).is_some();
+        if has_policy {
+            self.apps.entry(id.to_owned()).or_default();
+        } else {
+            self.apps.remove(id);
         }
-        is_changed
+        has_policy != had_policy
     }
 
     /// Handles the answer to [`Command::MeasureLoad`].
     pub(super) fn on_load(&mut self, view: &dyn ClusterView, sample: LoadSample, now: Now) {
         self.is_measuring = false;
         if let Some((since, before)) = self.last.take() {
-            for (id, demands) in &mut self.apps {
-                let Some((app, policy)) = view.app(id).and_then(|app| Some((app, policy_of(app)?))) else {
-                    continue;
-                };
-                let (demand, is_complete) = recommend(view, app, policy, (&before, &sample), since, now.mono);
-                let is_rising = demand.instances > app.definition.instances;
+            for (id, recommendations) in &mut self.apps {
+                let Some(app) = view.app(id) else { continue };
+                let Some(policy) = policy_of(app) else { continue };
+                let recommendation = recommend(view, app, policy, &before, &sample, since, now.mono);
+                let is_rising = recommendation.instances > app.definition.instances;
                 // A part of the load can only show that more is needed.
-                if is_complete || is_rising {
-                    demands.push_back(demand);
+                if recommendation.is_complete || is_rising {
+                    recommendations.push_back(recommendation);
                 } else {
-                    demands.clear();
+                    recommendations.clear();
                 }
                 let window =
                     Duration::from_millis(policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS));
-                while demands.len() > RISING_SAMPLES
-                    && demands.get(1).is_some_and(|second| now.mono.since(second.since) >= window)
+                while recommendations.len() > RISING_SAMPLES
+                    && recommendations.get(1).is_some_and(|second| now.mono.since(second.since) >= window)
                 {
-                    demands.pop_front();
+                    recommendations.pop_front();
                 }
             }
         }
         self.last = Some((now.mono, sample));
     }
 
+    /// Asks for the next sample if that is due. Returns the update that records new numbers of instances.
     pub(super) fn advance(
         &mut self,
         view: &dyn ClusterView,
@@ -126,17 +146,17 @@ impl Autoscaler {
         let now = context.now;
         self.measure_load(view, context, agenda);
         let mut draft = RecordsDraft::new(view.state());
-        let (scales, apps) = (&view.records().scales, &self.apps);
-        scales
-            .keys()
-            .filter(|id| !apps.contains_key(*id) && !view.is_damaged(id))
-            .for_each(|id| draft.set_scale(id, None));
+        let scales = &view.records().scales;
+        let apps = &self.apps;
+        for id in scales.keys().filter(|id| !apps.contains_key(*id) && !view.is_damaged(id)) {
+            draft.set_scale(id, None);
+        }
         for id in apps.keys() {
-            let (Some(Ok((instances, reason))), Some(app), Some(stored)) =
-                (self.scaling_step(view, id, now), view.app(id), view.stored_apps().get(id))
-            else {
+            let Some(Decision { scale_to: Some(instances), reason }) = self.decide(view, id, now) else {
                 continue;
             };
+            let Some(app) = view.app(id) else { continue };
+            let Some(stored) = view.stored_apps().get(id) else { continue };
             let mut steps = scales.get(id).map(|scale| scale.steps.clone()).unwrap_or_default();
             steps.push((
                 Time(now.wall),
@@ -145,7 +165,7 @@ impl Autoscaler {
             steps.drain(..steps.len().saturating_sub(MAX_STEPS));
             draft.set_scale(id, Some(&Scale { defined: stored.definition.instances, instances, steps }));
         }
-        (!draft.update.records.is_empty()).then_some(draft)
+        draft.if_changed()
     }
 
     fn measure_load(&mut self, view: &dyn ClusterView, context: &mut Context, agenda: &mut Agenda) {
@@ -160,51 +180,45 @@ impl Autoscaler {
         if let Some(at) = self.next_sample.filter(|at| *at > now) {
             return agenda.wake_at(at);
         }
-        (self.is_measuring, self.next_sample) = (true, Some(now.after(SAMPLE_INTERVAL)));
+        self.is_measuring = true;
+        self.next_sample = Some(now.after(SAMPLE_INTERVAL));
         let policies = || self.apps.keys().filter_map(|id| Some((id, policy_of(view.app(id)?)?)));
         let by_cpu = policies()
             .filter(|(_, policy)| policy.milli_cpus.is_some())
             .flat_map(|(id, _)| view.statuses(id));
         let cpu_agents: BTreeSet<String> = by_cpu.map(|status| status.instance.agent_id.clone()).collect();
-        let needs_requests = policies().any(|(_, policy)| policy.requests.is_some());
-        let ingress_agents = view
-            .nodes()
-            .iter()
-            .filter(|(_, agent)| needs_requests && agent.is_reachable)
-            .map(|(id, _)| id.clone())
-            .collect();
+        let mut ingress_agents = BTreeSet::new();
+        if policies().any(|(_, policy)| policy.requests.is_some()) {
+            let reachable = view.nodes().iter().filter(|(_, agent)| agent.is_reachable);
+            ingress_agents.extend(reachable.map(|(id, _)| id.clone()));
+        }
         context.commands.push(Command::MeasureLoad { cpu_agents, ingress_agents });
     }
 
     /// The next number of an app's instances with its reason, or why the number stays. `None` without a policy.
-    fn scaling_step(
-        &self,
-        view: &dyn ClusterView,
-        id: &str,
-        now: Now,
-    ) -> Option<Result<(u32, String), String>> {
-        let (app, demands) = (view.app(id)?, self.apps.get(id)?);
-        let (policy, present) = (policy_of(app)?, app.definition.instances);
-        let Some((oldest, newest)) = demands.front().zip(demands.back()) else {
-            return Some(Err("its load is not known yet".to_owned()));
+    fn decide(&self, view: &dyn ClusterView, id: &str, now: Now) -> Option<Decision> {
+        let app = view.app(id)?;
+        let recommendations = self.apps.get(id)?;
+        let policy = policy_of(app)?;
+        let present = app.definition.instances;
+        let Some((oldest, newest)) = recommendations.front().zip(recommendations.back()) else {
+            return Some(Decision { scale_to: None, reason: "its load is not known yet".to_owned() });
         };
-        let stays = |why: &str| Some(Err(format!("{}{why}", newest.load)));
+        let stays = |why: &str| Some(Decision { scale_to: None, reason: format!("{}{why}", newest.load) });
         let is_up = newest.instances > present;
-        match policy.limit(newest.instances) == present {
-            true if is_up => return stays(", but it has its maximum"),
-            true => return stays(""),
-            false if view.has_deployment(id) => return stays(", but a deployment goes on"),
-            false => {}
+        if policy.limit(newest.instances) == present {
+            return stays(if is_up { ", but it has its maximum" } else { "" });
+        }
+        if view.has_deployment(id) {
+            return stays(", but a deployment goes on");
         }
         let cooldown = if is_up {
             policy.up_cooldown_ms.unwrap_or(DEFAULT_UP_COOLDOWN_MS)
         } else {
             policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS)
         };
-        let (cooldown, last) = (
-            Duration::from_millis(cooldown),
-            view.records().scales.get(id).and_then(|scale| scale.steps.last()),
-        );
+        let cooldown = Duration::from_millis(cooldown);
+        let last = view.records().scales.get(id).and_then(|scale| scale.steps.last());
         let left = last.map_or(Duration::ZERO, |(time, _)| cooldown.saturating_sub(now.wall.since(time.0)));
         if !left.is_zero() {
             return stays(&format!(
@@ -213,23 +227,20 @@ impl Autoscaler {
             ));
         }
         let decisive = if is_up {
-            demands
-                .iter()
-                .rev()
-                .take(RISING_SAMPLES)
-                .min_by_key(|demand| demand.instances)
-                .filter(|one| demands.len() >= RISING_SAMPLES && one.instances > present)
+            let recent = recommendations.iter().rev().take(RISING_SAMPLES);
+            let lowest = recent.min_by_key(|recommendation| recommendation.instances)?;
+            if recommendations.len() < RISING_SAMPLES || lowest.instances <= present {
+                return stays(", and it grows if that lasts");
+            }
+            lowest
         } else {
-            demands
-                .iter()
-                .max_by_key(|demand| demand.instances)
-                .filter(|one| now.mono.since(oldest.since) >= cooldown && one.instances < present)
+            let highest = recommendations.iter().max_by_key(|recommendation| recommendation.instances)?;
+            if now.mono.since(oldest.since) < cooldown || highest.instances >= present {
+                return stays(&format!(", and it shrinks when that has lasted {} s", cooldown.as_secs()));
+            }
+            highest
         };
-        match decisive {
-            Some(demand) => Some(Ok((policy.limit(demand.instances), demand.load.clone()))),
-            None if is_up => stays(", and it grows if that lasts"),
-            None => stays(&format!(", and it shrinks when that has lasted {} s", cooldown.as_secs())),
-        }
+        Some(Decision { scale_to: Some(policy.limit(decisive.instances)), reason: decisive.load.clone() })
     }
 }
 
@@ -237,14 +248,9 @@ impl Operations {
     /// Explains the number of instances of an app with autoscaling: the present, and then the last steps.
     #[must_use]
     pub fn autoscaling_notes(&self, view: &dyn ClusterView, id: &str, now: Now) -> Vec<String> {
-        let Some(((app, policy), step)) = view
-            .app(id)
-            .and_then(|app| Some((app, policy_of(app)?)))
-            .zip(self.autoscaler.scaling_step(view, id, now))
-        else {
-            return Vec::new();
-        };
-        let reason = step.map_or_else(|why| why, |(_, load)| load);
+        let Some(app) = view.app(id) else { return Vec::new() };
+        let Some(policy) = policy_of(app) else { return Vec::new() };
+        let Some(Decision { reason, .. }) = self.autoscaler.decide(view, id, now) else { return Vec::new() };
         let first =
             format!("{} instances, between {} and {}: {reason}", app.instances(), policy.min, policy.max);
         let steps = view.records().scales.get(id).into_iter().flat_map(|scale| scale.steps.iter().rev());
@@ -254,29 +260,32 @@ impl Operations {
     }
 }
 
-/// What the load between two samples asks for, and whether all of it is known.
+/// What the load between two samples asks for.
 fn recommend(
     view: &dyn AppsView,
     app: &AppSpec,
     policy: AutoscalePolicy,
-    samples: (&LoadSample, &LoadSample),
+    before: &LoadSample,
+    after: &LoadSample,
     since: Mono,
     now: Mono,
-) -> (Recommendation, bool) {
-    let ((before, after), present) = (samples, u64::from(app.definition.instances));
+) -> Recommendation {
+    let present = u64::from(app.definition.instances);
     let millis = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX).max(1);
-    // `total` is in thousandths of the target's unit.
+    // `total` is the load of all instances, and `target` that of one, in thousandths of a CPU or of a request per second.
     let needed = |total: u64, target: u64| match total.div_ceil(target.max(1)) {
         more if more > present && total * 100 <= target * present * (100 + TOLERANCE_PERCENT) => present,
         needed => needed,
     };
     let shown = |thousandths: u64| Scalar::from_milli(i64::try_from(thousandths).unwrap_or(i64::MAX));
-    let (mut instances, mut load, mut is_complete) = (0, Vec::new(), true);
+    let mut instances = 0;
+    let mut load = Vec::new();
+    let mut is_complete = true;
     if let Some(target) = policy.milli_cpus.map(u64::from) {
         // Programs use much more while they start.
         let ready = view.statuses(app.id()).filter(|status| status.is_ready);
-        let used = ready.map(|status| status.instance).map(|one| {
-            after.cpu_micros.get(&one.task_id)?.checked_sub(*before.cpu_micros.get(&one.task_id)?)
+        let used = ready.map(|status| status.instance).map(|instance| {
+            after.cpu_micros.get(&instance.task_id)?.checked_sub(*before.cpu_micros.get(&instance.task_id)?)
         });
         let used: Vec<Option<u64>> = used.collect();
         let total = used.iter().flatten().sum::<u64>() / millis;
@@ -299,12 +308,6 @@ fn recommend(
             shown(total / 100 * 100)
         ));
     }
-    (
-        Recommendation {
-            since,
-            instances: u32::try_from(instances).unwrap_or(u32::MAX),
-            load: load.join("; "),
-        },
-        is_complete,
-    )
+    let instances = u32::try_from(instances).unwrap_or(u32::MAX);
+    Recommendation { since, instances, load: load.join("; "), is_complete }
 }

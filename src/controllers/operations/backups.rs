@@ -1,4 +1,8 @@
-//! The records of backups, the removal of their archives, and the removal of what transfers leave on the nodes.
+//! The records of backups, and the clean-ups that remove archives and the temporary files of transfers.
+//!
+//! [`note_backup`] records a finished backup and applies the retention of its schedule. A *clean-up* is a recorded order to
+//! a node, which [`CleanupProgress::advance`] repeats until it succeeds. A backup leaves the list when its clean-up begins,
+//! and returns with the reason if its archive cannot be removed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,13 +12,13 @@ use mesita_api::transfers::{Backup, BackupFile, BackupStore, Phase, Purpose, Tra
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_api::volume_record::FIRST_SCHEDULE;
 use mesita_base::time::{Mono, Timestamp};
-use serde_json::{Value, json};
 
+use super::answers::OperationAnswer;
 use super::copies::current_copy;
 use super::machines::agent_named;
 use super::progress::Agenda;
 use super::records::{Cleanup, RecordsDraft};
-use super::schedules::expired;
+use super::schedules::expired_backups;
 use super::surveys::Surveys;
 use super::transfer_updates::is_left_over;
 use crate::{ClusterView, Command, Context};
@@ -23,8 +27,9 @@ use crate::{ClusterView, Command, Context};
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(20);
 /// A clean-up that has not succeeded for so long is given up.
 const CLEANUP_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// The same two for the removal of a backup, for which a user may wait.
+/// Time until the next attempt to remove a backup, for which a user may wait.
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// A backup whose removal still fails after so long is listed again.
 const REMOVAL_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The attempts of clean-ups, by their names.
@@ -33,22 +38,26 @@ pub(super) struct CleanupProgress(BTreeMap<String, CleanupAttempt>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CleanupAttempt {
+    /// The order with this number awaits its answer.
     Ordered(u64),
+    /// The order has failed at this time.
     Failed(TransferError, Mono),
     Done,
 }
 
 impl CleanupProgress {
-    pub(super) fn on_answer(&mut self, round: u64, state: OrderState, now: Mono) {
-        let ordered = self.0.iter().find(|(_, attempt)| **attempt == CleanupAttempt::Ordered(round));
+    pub(super) fn on_answer(&mut self, order_number: u64, state: OrderState, now: Mono) {
+        let ordered = self.0.iter().find(|(_, attempt)| **attempt == CleanupAttempt::Ordered(order_number));
         let Some(name) = ordered.map(|(name, _)| name.clone()) else { return };
         match state {
+            // The next check asks again.
             OrderState::Working(_) => self.0.remove(&name),
             OrderState::Done(_) | OrderState::Surveyed(_) => self.0.insert(name, CleanupAttempt::Done),
             OrderState::Failed(error) => self.0.insert(name, CleanupAttempt::Failed(error, now)),
         };
     }
 
+    /// Gives the orders that are due. Returns the update that removes the clean-ups that are over.
     pub(super) fn advance(
         &mut self,
         view: &dyn ClusterView,
@@ -61,13 +70,15 @@ impl CleanupProgress {
         self.0.retain(|name, _| cleanups.contains_key(name));
         let mut draft = RecordsDraft::new(view.state());
         for (name, cleanup) in cleanups {
-            let (attempt, agent_id) = (self.0.get(&name).cloned(), cleaning_agent(view, &cleanup.order));
-            let is_over = attempt == Some(CleanupAttempt::Done)
-                || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
-            let Some(agent_id) = agent_id.filter(|_| !is_over) else {
-                // Only a survey that begins from now on shows whether a late order has mounted a copy there.
+            let attempt = self.0.get(&name).cloned();
+            let is_done = attempt == Some(CleanupAttempt::Done);
+            let is_expired = cleanup.backup.is_none() && now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME;
+            // A machine that has left the cluster keeps its files.
+            let agent_id = if is_done || is_expired { None } else { cleaning_agent(view, &cleanup.order) };
+            let Some(agent_id) = agent_id else {
+                // A late order of the transfer may have mounted a copy there. Only a new report of the node (a survey) shows that.
                 for volume in cleanup.order.volumes.iter().filter(|volume| is_left_over(view, volume)) {
-                    surveys.note_change(&volume.name, agenda.round);
+                    surveys.note_change(&volume.name, agenda.last_order);
                     surveys.request(&cleanup.order.agent_id);
                 }
                 draft.remove_cleanup(&name);
@@ -77,7 +88,7 @@ impl CleanupProgress {
                 backup_with_removal_failure(view, &cleanup, attempt.as_ref(), &agent_id, now.wall)
             {
                 draft.remove_cleanup(&name);
-                let backups = &mut draft.volume(view.records(), owner(&backup)).backups;
+                let backups = &mut draft.volume(view.records(), owning_volume(&backup)).backups;
                 backups.insert(backups.partition_point(|other| other.number < backup.number), backup);
                 continue;
             }
@@ -87,27 +98,28 @@ impl CleanupProgress {
                     agenda.wake_at(at.after(delay))
                 }
                 Some(CleanupAttempt::Failed(..)) | None if view.is_reachable(&agent_id) => {
-                    let round = agenda.next_round();
-                    self.0.insert(name, CleanupAttempt::Ordered(round));
+                    let order_number = agenda.next_order_number();
+                    self.0.insert(name, CleanupAttempt::Ordered(order_number));
                     context.commands.push(Command::OrderVolumes(
-                        round,
+                        order_number,
                         Box::new(VolumeOrder { agent_id, ..cleanup.order }),
                     ));
                 }
+                // An answer is on its way, or the node is down.
                 _ => {}
             }
         }
-        draft.has_changes().then_some(draft)
+        draft.if_changed()
     }
 }
 
 /// The order that removes an archive.
-pub(super) fn deletion(file: &BackupFile) -> VolumeOrder {
+pub(super) fn deletion_order(file: &BackupFile) -> VolumeOrder {
     VolumeOrder { epoch: 0, agent_id: String::new(), volumes: Vec::new(), step: Step::Delete(file.clone()) }
 }
 
 /// The volume whose record has a backup.
-pub(super) fn owner(backup: &Backup) -> &str {
+pub(super) fn owning_volume(backup: &Backup) -> &str {
     backup.volumes.first().map_or("", String::as_str)
 }
 
@@ -124,19 +136,26 @@ pub fn find_backup<'a>(
     volume: &str,
     number: Option<u64>,
 ) -> Result<&'a Backup, MarathonError> {
-    let is_meant = |backup: &&Backup| {
-        number.map_or_else(
-            || !backup.is_of_old_copy && backup.volumes.iter().any(|name| name == volume),
-            |number| backup.number == number,
-        )
-    };
-    all_backups(view).into_iter().rfind(is_meant).ok_or_else(|| {
-        let missing = number.map_or_else(
-            || format!("{volume} has no backup"),
-            |number| format!("there is no backup {number}"),
-        );
-        MarathonError::NotFound(format!("{missing}; `mesita volume backups` lists them"))
+    if let Some(number) = number {
+        return numbered_backup(view, number);
+    }
+    last_backup(view, volume).ok_or_else(|| {
+        MarathonError::NotFound(format!("{volume} has no backup; `mesita volume backups` lists them"))
     })
+}
+
+pub(super) fn numbered_backup(view: &dyn ClusterView, number: u64) -> Result<&Backup, MarathonError> {
+    let found = all_backups(view).into_iter().rfind(|backup| backup.number == number);
+    found.ok_or_else(|| {
+        MarathonError::NotFound(format!("there is no backup {number}; `mesita volume backups` lists them"))
+    })
+}
+
+/// The last backup that was made of the current copy of a volume.
+pub fn last_backup<'a>(view: &'a dyn ClusterView, volume: &str) -> Option<&'a Backup> {
+    all_backups(view)
+        .into_iter()
+        .rfind(|backup| !backup.is_of_old_copy && backup.volumes.iter().any(|name| name == volume))
 }
 
 /// Records the outcome of a backup that has ended, and removes those that its schedule no longer keeps.
@@ -146,36 +165,35 @@ pub(super) fn note_backup(
     draft: &mut RecordsDraft,
     now: Timestamp,
 ) {
-    let (Purpose::Backup { file, is_scheduled, schedule, .. }, Some(volume)) =
-        (&transfer.purpose, transfer.volumes.first())
-    else {
-        return;
-    };
+    let Purpose::Backup { file, is_scheduled, schedule, .. } = &transfer.purpose else { return };
+    let Some(volume) = transfer.volumes.first() else { return };
     let record = draft.volume(view.records(), &volume.name);
-    let number = is_scheduled.then(|| schedule.unwrap_or(FIRST_SCHEDULE));
-    let own = record.schedules.iter().position(|one| Some(one.number) == number);
-    if let Some(at) = own.filter(|_| transfer.phase != Phase::Cancelled) {
+    let number = schedule.unwrap_or(FIRST_SCHEDULE);
+    let schedule_index = record.schedules.iter().position(|known| *is_scheduled && known.number == number);
+    if transfer.phase != Phase::Cancelled
+        && let Some(at) = schedule_index
+    {
         record.schedules[at].failure.clone_from(&transfer.problem);
     }
     if transfer.phase != Phase::Done {
         return;
     }
-    // A volume may be given up while the archive is written.
+    // A volume may be given up while the archive is written. Its successor has another identity.
     let is_of_earlier_volume = transfer.volumes.iter().any(|volume| {
         let current = current_copy(view, &volume.name).and_then(|current| current.stamp);
         volume.source.as_ref().is_some_and(|source| current.is_none_or(|own| own.identity != source.identity))
     });
-    let is_comparable = |one: &&Backup| {
-        !one.is_of_old_copy
-            && one.volumes == transfer.names()
-            && (one.file.is_encrypted(), one.file.is_dump()) == (file.is_encrypted(), file.is_dump())
+    let is_comparable = |backup: &&Backup| {
+        !backup.is_of_old_copy
+            && backup.volumes == transfer.names()
+            && (backup.file.is_encrypted(), backup.file.is_dump()) == (file.is_encrypted(), file.is_dump())
     };
     // Later backups may have passed a slow upload.
     let position = record.backups.partition_point(|other| other.number < transfer.number);
-    // A second empty backup is no all-clear.
+    // A backup that is much smaller than the one before causes a warning. A second small one must not end that warning.
     let previous_bytes = match record.backups[..position].iter().rfind(is_comparable) {
         Some(previous) if previous.has_shrunk() => previous.previous_bytes,
-        previous => previous.map(|one| one.bytes),
+        previous => previous.map(|backup| backup.bytes),
     };
     record.backups.insert(
         position,
@@ -195,38 +213,45 @@ pub(super) fn note_backup(
             verification_failure: None,
         },
     );
-    let unneeded = own.map(|at| expired(record, &record.schedules[at])).unwrap_or_default();
-    // The cluster may be lost before its bucket has a state that knows the new backup.
-    let is_last_known = |backup: &Backup| {
-        view.records().cluster_backups.iter().any(|one| one.backups.contains(&backup.number))
-    };
-    let unneeded: Vec<Backup> = unneeded
-        .into_iter()
-        .filter(|backup| !is_restored(view, backup) && !is_last_known(backup))
-        .cloned()
-        .collect();
-    unneeded.into_iter().for_each(|backup| delete_backup(view, backup, draft, now));
+    let Some(at) = schedule_index else { return };
+    let unneeded: Vec<Backup> = expired_backups(record, &record.schedules[at]).into_iter().cloned().collect();
+    for backup in unneeded {
+        // The cluster may be lost before its bucket has a state that knows the new backup.
+        let is_in_saved_state =
+            view.records().cluster_backups.iter().any(|saved| saved.backups.contains(&backup.number));
+        if !is_in_saved_state && !is_being_read(view, &backup) {
+            delete_backup(view, backup, draft, now);
+        }
+    }
 }
 
 /// Keeps all schedules from removing the backups that a volume has now, because its data is given up.
 pub(super) fn retain_backups(view: &dyn ClusterView, volume: &str, draft: &mut RecordsDraft) {
-    let is_due =
+    let needs_mark =
         |backup: &Backup| !backup.is_of_earlier_volume && backup.volumes.iter().any(|name| name == volume);
     let records = view.records();
-    for (name, _) in records.volumes.iter().filter(|(_, record)| record.backups.iter().any(is_due)) {
+    for (name, _) in records.volumes.iter().filter(|(_, record)| record.backups.iter().any(needs_mark)) {
         let backups = draft.volume(records, name).backups.iter_mut();
-        backups.filter(|backup| is_due(backup)).for_each(|backup| backup.is_of_earlier_volume = true);
+        for backup in backups.filter(|backup| needs_mark(backup)) {
+            backup.is_of_earlier_volume = true;
+        }
     }
 }
 
-fn is_restored(view: &dyn ClusterView, backup: &Backup) -> bool {
-    let mut open = view.records().open_transfers();
-    open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } | Purpose::Verify { file, .. } if file.name == backup.file.name))
+/// Whether a restore or a verification reads a backup now.
+fn is_being_read(view: &dyn ClusterView, backup: &Backup) -> bool {
+    view.records().open_transfers().any(|transfer| match &transfer.purpose {
+        Purpose::Restore { file, .. } | Purpose::Verify { file, .. } => file.name == backup.file.name,
+        _ => false,
+    })
 }
 
 fn delete_backup(view: &dyn ClusterView, backup: Backup, draft: &mut RecordsDraft, now: Timestamp) {
-    draft.volume(view.records(), owner(&backup)).backups.retain(|other| other.number != backup.number);
-    draft.add_cleanup(deletion(&backup.file), Some(backup), now);
+    draft
+        .volume(view.records(), owning_volume(&backup))
+        .backups
+        .retain(|other| other.number != backup.number);
+    draft.add_cleanup(deletion_order(&backup.file), Some(backup), now);
 }
 
 /// Begins the removal of a backup. The answer has a `warning` if no node can reach its archive.
@@ -234,27 +259,30 @@ pub(super) fn remove_backup(
     view: &dyn ClusterView,
     number: u64,
     now: Timestamp,
-) -> Result<(Value, RecordsDraft), MarathonError> {
-    let (backup, mut draft) = (find_backup(view, "", Some(number))?, RecordsDraft::new(view.state()));
-    if is_restored(view, backup) {
+) -> Result<(OperationAnswer, RecordsDraft), MarathonError> {
+    let backup = numbered_backup(view, number)?;
+    let mut draft = RecordsDraft::new(view.state());
+    if is_being_read(view, backup) {
         return Err(MarathonError::Exists(format!(
             "a restore or a verification reads the backup {number}; wait for its end"
         )));
     }
-    let record = draft.volume(view.records(), owner(backup));
-    // The operator accepts the smaller size.
+    let record = draft.volume(view.records(), owning_volume(backup));
+    // By removing the last large backup, the operator accepts that the later ones are much smaller.
     if record.backup_before_drop().is_some_and(|full| full.number == number) {
         let later = record.backups.iter_mut().filter(|one| one.number > number);
-        later.for_each(|one| one.previous_bytes = None);
+        for one in later {
+            one.previous_bytes = None;
+        }
     }
     delete_backup(view, backup.clone(), &mut draft, now);
-    let answer = match cleaning_agent(view, &deletion(&backup.file)) {
-        Some(_) => json!({}),
+    let warning = match cleaning_agent(view, &deletion_order(&backup.file)) {
+        Some(_) => None,
         None => {
-            json!({ "warning": format!("no node of the cluster reaches {} any more, so that archive stays", backup.file) })
+            Some(format!("no node of the cluster reaches {} any more, so that archive stays", backup.file))
         }
     };
-    Ok((answer, draft))
+    Ok((OperationAnswer::Accepted { warning }, draft))
 }
 
 /// The numbers of the backups whose archives are being removed.
@@ -289,6 +317,7 @@ fn cleaning_agent(view: &dyn ClusterView, order: &VolumeOrder) -> Option<String>
     let agent = match order.file().map(|file| &file.store) {
         Some(BackupStore::S3(_)) => view.nodes().agents().max_by_key(|agent| agent.is_reachable),
         Some(BackupStore::Node { node, agent_id, .. }) => {
+            // A node that was set up anew has another agent. If the name finds none, `remove_backup` warns.
             view.nodes().get(agent_id).or_else(|| agent_named(view, node).ok())
         }
         None => view.nodes().get(&order.agent_id),

@@ -1,4 +1,8 @@
-//! Decides which buckets get the state of the cluster, and when. A job of the leading node stores it, and reports back.
+//! Decides which S3 buckets get a backup of the cluster's own state, and when. A job of the leading node stores it, and
+//! reports back.
+//!
+//! Each bucket of a declared backup schedule gets one, so that the bucket alone can restore the cluster. A new state is due
+//! after a new backup of a volume, after a change of the encryption key, and once a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,12 +22,12 @@ const MAX_STATE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
 /// The buckets of the declared schedules. The first schedule of each says how many states stay.
 pub(super) fn cluster_schedules(view: &dyn ClusterView, now: Timestamp) -> Vec<ClusterSchedule> {
-    let (mut all, mut newest) = (Vec::<ClusterSchedule>::new(), None);
+    let mut all = Vec::<ClusterSchedule>::new();
+    let mut newest = None;
     for (_, _, schedule) in all_schedules(view) {
         let store = &schedule.schedule.store;
-        let (Some(declared), BackupStore::S3(bucket)) = (&schedule.declared, store.clone()) else {
-            continue;
-        };
+        let Some(declared) = &schedule.declared else { continue };
+        let BackupStore::S3(bucket) = store.clone() else { continue };
         if declared.policy.cluster == Some(false) || all.iter().any(|one| one.last.store().is_same(store)) {
             continue;
         }
@@ -71,14 +75,16 @@ pub(super) fn update_cluster_backups(
     new: Option<&ClusterBackup>,
     now: Timestamp,
 ) -> Option<RecordsDraft> {
-    let (recorded, schedules) = (&view.records().cluster_backups, cluster_schedules(view, now));
+    let recorded = &view.records().cluster_backups;
+    let schedules = cluster_schedules(view, now);
     let record_of = |wanted: &ClusterSchedule| {
         new.into_iter().chain(recorded).find(|one| one.store().is_same(&wanted.last.store()))
     };
     let kept: Vec<&ClusterBackup> = schedules.iter().filter_map(record_of).collect();
-    kept.iter().copied().ne(recorded).then(|| {
-        let mut draft = RecordsDraft::new(view.state());
-        draft.put_cluster_backups(&kept);
-        draft
-    })
+    if kept.iter().copied().eq(recorded) {
+        return None;
+    }
+    let mut draft = RecordsDraft::new(view.state());
+    draft.put_cluster_backups(&kept);
+    Some(draft)
 }

@@ -1,9 +1,10 @@
-//! Decides what happens when two transfers want the same volume. They take turns, with two exceptions:
+//! Decides what happens when two transfers want the same volume. A transfer (such as a move, a backup or a restore) locks
+//! its volumes, and a second one is refused with [`MarathonError::Exists`]. There are two exceptions:
 //!
 //! - A restore, or the choice of a copy, cancels the backups and verifications in its way. The data that it replaces stays as an
 //!   old copy.
 //! - A backup whose store is slow lets other transfers pass, except for further backups to that store. Its node has set the
-//!   snapshot aside. A quick backup keeps its turn, so that the disk needs room for only one snapshot.
+//!   snapshot aside. A quick backup keeps its lock, so that the disk needs room for only one snapshot.
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{BackupStore, Phase, Purpose, Transfer};
@@ -12,13 +13,13 @@ use mesita_base::time::Timestamp;
 use super::records::RecordsDraft;
 use super::transfer_plan::refused;
 use super::transfer_updates::end_single_transfer;
-use super::volume_groups::{VolumeGroup, group_problem, volume_group};
+use super::volume_groups::{Grouping, VolumeGroup, group_problem, volume_group};
 use crate::{AppsView, ClusterView, VolumesView};
 
 /// Most transfers at the same time, without slow uploads. Each takes a thread and a connection on two nodes.
 const MAX_OPEN_TRANSFERS: usize = 16;
 
-/// Whether a backup lets other transfers pass. No other open transfer has a problem in its record.
+/// Whether a backup has given up its lock. [`mark_slow_upload`] records that as a problem, which no other open transfer has.
 pub(super) fn is_slow_upload(transfer: &Transfer) -> bool {
     transfer.phase == Phase::Storing && transfer.problem.is_some()
 }
@@ -48,6 +49,7 @@ pub(super) fn check_record(view: &dyn ClusterView, volume: &str) -> Result<(), M
     }
 }
 
+/// Refuses a new transfer of a volume that is locked, or if too many transfers are open.
 pub(super) fn check_idle(view: &dyn ClusterView, volume: &str) -> Result<(), MarathonError> {
     check_record(view, volume)?;
     match transfer_of(view, volume) {
@@ -65,23 +67,33 @@ pub(super) fn check_replaceable(view: &dyn ClusterView, volume: &str) -> Result<
     }
 }
 
-/// The group of a volume, if a transfer of it can begin.
+/// The volumes that must be transferred together with this one, if none of them is locked.
 pub(super) fn idle_group(
     view: &dyn VolumesView,
     volume: &str,
-    has_readers: bool,
+    grouping: Grouping,
 ) -> Result<VolumeGroup, MarathonError> {
-    let group = volume_group(view, volume, has_readers)?;
-    group.volumes.iter().try_for_each(|volume| check_idle(view, &volume.name))?;
-    group_problem(view, &group).map_or(Ok(group), refused)
+    let group = volume_group(view, volume, grouping)?;
+    for volume in &group.volumes {
+        check_idle(view, &volume.name)?;
+    }
+    match group_problem(view, &group) {
+        Some(problem) => refused(problem),
+        None => Ok(group),
+    }
 }
 
 /// The group of a volume, if it can get other data after [`cancel_readers`].
 pub(super) fn replaceable_group(view: &dyn VolumesView, volume: &str) -> Result<VolumeGroup, MarathonError> {
-    let group = volume_group(view, volume, false)?;
-    group.volumes.iter().try_for_each(|volume| check_replaceable(view, &volume.name))?;
+    let group = volume_group(view, volume, Grouping::Written)?;
+    for volume in &group.volumes {
+        check_replaceable(view, &volume.name)?;
+    }
     check_count(exclusive_transfers(view).filter(|open| !open.only_reads()).count())?;
-    group_problem(view, &group).map_or(Ok(group), refused)
+    match group_problem(view, &group) {
+        Some(problem) => refused(problem),
+        None => Ok(group),
+    }
 }
 
 /// Cancels the backups and verifications that are in the way of new transfers. Returns a warning for each.
@@ -93,7 +105,8 @@ pub(super) fn cancel_readers(
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for open in exclusive_transfers(view).filter(|open| open.only_reads()) {
-        let mut replacing = new.iter().filter(|one| one.replaces_data() && one.phase.is_open());
+        let mut replacing =
+            new.iter().filter(|transfer| transfer.replaces_data() && transfer.phase.is_open());
         let Some(first) = replacing.find(|one| one.volumes.iter().any(|own| open.has_volume(&own.name)))
         else {
             continue;
@@ -111,6 +124,7 @@ pub(super) fn cancel_readers(
     warnings
 }
 
+/// Refuses a backup while an earlier one of the volume still uploads to the same store.
 pub(super) fn check_no_slow_upload(
     view: &dyn ClusterView,
     volume: &str,
@@ -124,7 +138,7 @@ pub(super) fn check_no_slow_upload(
     Ok(())
 }
 
-/// Whether a backup still reads a volume of the services in a group.
+/// Whether a backup still reads a volume of the services in a Marathon group, such as `/shop`.
 pub(crate) fn takes_snapshot_in(view: &dyn ClusterView, group: &str) -> bool {
     let prefix = format!("{group}/");
     view.records().open_transfers().any(|open| {

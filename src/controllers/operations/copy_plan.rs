@@ -1,4 +1,8 @@
-//! Plans the transfers that concern old copies: the choice of one, its backup, and its removal.
+//! Plans the transfers that concern the old copies of a volume, which moves and restores leave behind: the choice of one as the
+//! current copy (`mesita volume use`), its backup, and its removal.
+//!
+//! An order names a copy by its *stamp*, the id that its machine stores beside the files. The cluster learns a stamp from a
+//! *survey*, in which a node reports its copies. `typed` is what the user has written for a copy: its id, or its node.
 
 use mesita_api::copies::{CopyState, KnownCopy};
 use mesita_api::marathon::MarathonError;
@@ -6,26 +10,39 @@ use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, Volume};
 use mesita_base::time::Timestamp;
 
 use super::contention::{check_idle, replaceable_group};
-use super::copies::{current_copy, exists, is_same_place, location_of, old_copies, responsible_machine};
-use super::holds::reservation_of;
+use super::copies::{current_copy, is_on_disk, is_same_place, old_copies, responsible_machine, volume_role};
+use super::reservations::reservation_of;
 use super::transfer_plan::{new_replacement, new_transfer, refused, replacement_target, snapshot_waits};
 use super::volume_groups::{VolumeGroup, narrow_group};
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::{ClusterView, VolumesView};
 
-/// Finds a copy by its id, or by its node if that has only one. `has_current` lets the current one count, too.
+/// The copies that a user can name in a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Among {
+    OldCopies,
+    AllCopies,
+}
+
+/// Finds a copy by its id, or by its node if that has only one.
 fn copy_named(
     view: &dyn ClusterView,
     volume: &str,
     typed: &str,
-    has_current: bool,
+    among: Among,
 ) -> Result<KnownCopy, MarathonError> {
-    let current = current_copy(view, volume).filter(exists);
+    let current = current_copy(view, volume).filter(is_on_disk);
     let is_named = |copy: &KnownCopy| {
         let Machine { agent_id, host, name } = &copy.machine;
         copy.id() == Some(typed) || name.eq_ignore_ascii_case(typed) || agent_id == typed || host == typed
     };
-    let all = current.clone().filter(|_| has_current).into_iter().chain(old_copies(view, volume));
-    let mut found: Vec<KnownCopy> = all.filter(is_named).collect();
+    let mut found = old_copies(view, volume);
+    if among == Among::AllCopies
+        && let Some(current) = &current
+    {
+        found.insert(0, current.clone());
+    }
+    found.retain(is_named);
     match found.len() {
         1 => Ok(found.remove(0)),
         0 if current.is_some_and(|current| current.id() == Some(typed)) => {
@@ -43,15 +60,15 @@ fn copy_named(
 
 /// The volume of a transfer whose source is a copy, and the machine of that copy.
 fn with_source(view: &dyn ClusterView, volume: Volume, copy: &KnownCopy) -> (Volume, Machine) {
-    let role = location_of(view, &volume.name)
-        .map_or_else(|| view.records().volume(&volume.name).role, |home| home.role);
-    let machine = responsible_machine(view, &copy.machine, role.as_ref());
+    let role = volume_role(view, &volume.name);
+    let machine = responsible_machine(view, &copy.machine, VolumeKind::from_role(role.as_deref()));
     (Volume { role, source: copy.stamp.clone(), is_old_copy: true, ..volume }, machine)
 }
 
 /// Checks that the machine of a copy can work on it.
 fn check_readable(view: &dyn ClusterView, volume: &Volume, machine: &Machine) -> Result<(), MarathonError> {
-    let (name, node) = (&volume.name, &machine.name);
+    let name = &volume.name;
+    let node = &machine.name;
     if !view.has_copy_records() {
         let problem = "not every master can work with old copies yet; upgrade all masters first";
         return Err(MarathonError::NotImplemented(problem.to_owned()));
@@ -60,11 +77,8 @@ fn check_readable(view: &dyn ClusterView, volume: &Volume, machine: &Machine) ->
         return refused(format!("that copy of {name} is on {node}, which is down; start it"));
     }
     // The survey may set the copy aside, and only a stamp leads to it then.
-    let is_recorded = view
-        .records()
-        .copies(name)
-        .iter()
-        .any(|copy| is_same_place(&copy.machine, machine, volume.role.as_ref()));
+    let is_recorded =
+        view.records().copies(name).iter().any(|copy| is_same_place(&copy.machine, machine, volume.kind()));
     if volume.source.is_none() && is_recorded {
         return Err(MarathonError::Exists(format!(
             "{node} has not reported its copy of {name} yet; try again, or upgrade it if it has an earlier version"
@@ -80,12 +94,13 @@ pub(super) fn old_copy_group(
     typed: &str,
 ) -> Result<VolumeGroup, MarathonError> {
     check_idle(view, name)?;
-    let copy = copy_named(view, name, typed, false)?;
+    let copy = copy_named(view, name, typed, Among::OldCopies)?;
     let (volume, machine) = with_source(view, volume_named(name), &copy);
     check_readable(view, &volume, &machine)?;
     Ok(VolumeGroup { volumes: vec![volume], services: Vec::new(), machine: Some(machine) })
 }
 
+/// Plans the removal of an old copy. It has nothing to copy, so it begins in its last phase.
 pub(super) fn plan_removal(
     view: &dyn ClusterView,
     name: &str,
@@ -93,7 +108,7 @@ pub(super) fn plan_removal(
     now: Timestamp,
 ) -> Result<Transfer, MarathonError> {
     check_idle(view, name)?;
-    let copy = copy_named(view, name, typed, false)?;
+    let copy = copy_named(view, name, typed, Among::OldCopies)?;
     let (volume, machine) = with_source(view, volume_named(name), &copy);
     let group = VolumeGroup { volumes: vec![volume], ..VolumeGroup::default() };
     let mut transfer = new_transfer(view, Purpose::RemoveCopy, group, machine.clone(), machine, now);
@@ -109,6 +124,7 @@ pub(super) fn plan_removal(
 }
 
 /// Plans the choice of a copy. That of the current one only ends the wait for a decision, and is done at once.
+/// The other volumes of its services change to their matching copies, too, unless the user wants `only` this one.
 pub(super) fn plan_choice(
     view: &dyn VolumesView,
     name: &str,
@@ -116,7 +132,7 @@ pub(super) fn plan_choice(
     only: bool,
     now: Timestamp,
 ) -> Result<Transfer, MarathonError> {
-    let chosen = copy_named(view, name, typed, true)?;
+    let chosen = copy_named(view, name, typed, Among::AllCopies)?;
     let alone = VolumeGroup { volumes: vec![volume_named(name)], ..VolumeGroup::default() };
     let mut group = match replaceable_group(view, name) {
         // The volume was given up, and no service has it.
@@ -131,7 +147,7 @@ pub(super) fn plan_choice(
         return Ok(Transfer { phase: Phase::Done, ended: Some(transfer.started), warnings, ..transfer });
     }
     check_readable(view, &first, &machine)?;
-    if first.role.is_some() && reservation_of(view, name).is_none() {
+    if first.kind() == VolumeKind::Persistent && reservation_of(view, name).is_none() {
         return refused(format!(
             "no app has {name} any more; make a backup with `--copy {typed}`, and restore that"
         ));
@@ -140,9 +156,12 @@ pub(super) fn plan_choice(
         return refused(format!("{name} has moved back to {}, so that copy is being removed", machine.name));
     }
     group.volumes[0] = first;
-    for volume in group.volumes.iter_mut().skip(1).filter(|_| !only) {
-        if let Some(partner) = partner_of(view, &chosen, volume) {
-            *volume = with_source(view, volume.clone(), &partner).0;
+    if !only {
+        for volume in &mut group.volumes[1..] {
+            if let Some(partner) = partner_of(view, &chosen, volume) {
+                let (with_partner, _) = with_source(view, volume.clone(), &partner);
+                *volume = with_partner;
+            }
         }
     }
     let group = narrow_group(view, group, |volume| volume.is_old_copy);
@@ -153,15 +172,15 @@ pub(super) fn plan_choice(
 /// The copy of another volume that was made or replaced together with the chosen one.
 fn partner_of(view: &dyn ClusterView, chosen: &KnownCopy, volume: &Volume) -> Option<KnownCopy> {
     let mut copies =
-        current_copy(view, &volume.name).into_iter().filter(exists).chain(old_copies(view, &volume.name));
+        current_copy(view, &volume.name).into_iter().filter(is_on_disk).chain(old_copies(view, &volume.name));
     copies.find(|copy| {
         let is_of_same_time = match (copy.replaced_in, chosen.replaced_in) {
             (Some(own), Some(other)) => own == other,
-            _ => copy.id() == chosen.id() || copy.state == chosen.state && copy.state.is_current(),
+            _ => copy.id() == chosen.id() || (copy.state == chosen.state && copy.state.is_current()),
         };
         is_of_same_time
             && copy.state != CopyState::Current
-            && is_same_place(&copy.machine, &chosen.machine, volume.role.as_ref())
+            && is_same_place(&copy.machine, &chosen.machine, volume.kind())
     })
 }
 

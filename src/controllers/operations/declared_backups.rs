@@ -1,8 +1,13 @@
-//! Keeps the schedules of volumes as the labels of their services declare them. The clusters of laptops and tests ignore those.
+//! Keeps the backup schedules of volumes as the labels of their services declare them.
+//!
+//! [`DeclaredBackups::note_app`] parses the label of each new definition, and [`DeclaredBackups::advance`] adds, changes
+//! and removes schedules to match. Other schedules, which commands have set, stay. The clusters of laptops and tests ignore
+//! the labels.
 
 use std::collections::BTreeMap;
 
 use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
+use mesita_api::dumps::DeclaredBackup;
 use mesita_api::marathon::App;
 use mesita_api::volume_record::{Declaration, Schedule, VolumeRecord};
 use mesita_base::time::{Now, Timestamp};
@@ -11,25 +16,41 @@ use mesita_definitions::AppSpec;
 use super::copies::enforces_copies;
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use super::schedules::{MAX_SLEEP, new_schedule, unused_schedule_number};
+use super::schedules::{MAX_SLEEP, all_schedules, new_schedule, unused_schedule_number};
 use super::transfer_plan::checked_store;
-use super::volume_groups::volume_groups;
+use super::volume_groups::{Grouping, volume_groups};
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::{AppsView, ClusterView, VolumesView};
 
-/// The policies of the apps that have some, by their ids.
+/// The parsed labels.
 #[derive(Debug, Default)]
-pub(super) struct DeclaredBackups(BTreeMap<String, Vec<BackupPolicy>>);
+pub(super) struct DeclaredBackups {
+    /// By the ids of the apps that declare backups.
+    by_app: BTreeMap<String, Vec<DeclaredBackup>>,
+}
 
 impl DeclaredBackups {
     /// Notes a new definition of an app, or its removal. Returns whether schedules may change.
     pub(super) fn note_app(&mut self, id: &str, app: Option<&AppSpec>) -> bool {
-        let had_some = self.0.remove(id).is_some();
-        let policies =
-            app.and_then(|app| BackupPolicy::of(&app.definition.labels).ok()).filter(|all| !all.is_empty());
-        self.0.extend(policies.map(|policies| (id.to_owned(), policies)));
-        had_some || self.0.contains_key(id)
+        let had_some = self.by_app.remove(id).is_some();
+        let Some(app) = app else { return had_some };
+        match DeclaredBackup::of(&app.definition.labels) {
+            Ok(declared) if declared.is_empty() => return had_some,
+            Ok(declared) => {
+                self.by_app.insert(id.to_owned(), declared);
+            }
+            Err(_) => return had_some,
+        }
+        true
     }
 
+    /// Whether the first dump of a declared schedule is verified. Only `verify: false` prevents that.
+    pub(super) fn verifies_first_dump(&self, declaration: &Declaration) -> bool {
+        let Some(all) = self.by_app.get(&declaration.app) else { return false };
+        all.iter().any(|declared| declared.policy == declaration.policy && !declared.skips_first_verification)
+    }
+
+    /// The update that brings the schedules in line with the labels.
     pub(super) fn advance(
         &self,
         view: &dyn ClusterView,
@@ -39,23 +60,32 @@ impl DeclaredBackups {
         if !enforces_copies(view) {
             return None;
         }
-        let recorded = view.records().volumes.iter();
-        let recorded =
-            recorded.filter(|(_, record)| record.schedules.iter().any(|one| one.declared.is_some()));
-        let mut wanted: BTreeMap<String, Vec<(&String, &BackupPolicy)>> =
-            recorded.map(|(name, _)| (name.clone(), Vec::new())).collect();
-        for (id, policy) in self.0.iter().flat_map(|(id, all)| all.iter().map(move |policy| (id, policy))) {
+        // By the name of the volume: the id of each declaring app, with its policy.
+        let mut wanted: BTreeMap<String, Vec<(&String, &BackupPolicy)>> = BTreeMap::new();
+        for (name, _, schedule) in all_schedules(view) {
+            if schedule.declared.is_some() {
+                wanted.insert(name.clone(), Vec::new());
+            }
+        }
+        for (id, declared) in &self.by_app {
             // A missing secret may be set at any time.
             agenda.wake_at(now.mono.after(MAX_SLEEP));
-            for name in declared_volumes(view, id, policy) {
-                wanted.entry(name).or_default().push((id, policy));
+            for DeclaredBackup { policy, .. } in declared {
+                for name in declared_volumes(view, id, policy) {
+                    wanted.entry(name).or_default().push((id, policy));
+                }
             }
         }
         let mut draft = RecordsDraft::new(view.state());
         for (name, declared) in wanted {
-            declare_schedules(view, &name, draft.volume(view.records(), &name), &declared, now.wall);
+            let record = draft.volume(view.records(), &name);
+            let numbers = declare_schedules(view, &name, record, &declared, now.wall);
+            record.schedules.retain(|schedule| {
+                let Some(Declaration { app, .. }) = &schedule.declared else { return true };
+                numbers.contains(&schedule.number) || view.is_damaged(app)
+            });
         }
-        draft.has_changes().then_some(draft)
+        draft.if_changed()
     }
 }
 
@@ -64,24 +94,32 @@ fn declared_volumes(view: &dyn AppsView, id: &str, policy: &BackupPolicy) -> Vec
     if view.app(id).is_some_and(|app| app.named_volumes().any(|name| name == policy.volume)) {
         return vec![policy.volume.clone()];
     }
-    let reservations =
-        view.state().reservations().of_app(id).filter(|one| !one.is_released && !one.is_abandoned);
-    let volumes = reservations.flat_map(|one| &one.local_volumes.volumes);
-    volumes.filter(|one| one.container_path == policy.volume).map(|one| one.persistence_id.clone()).collect()
+    let reservations = view
+        .state()
+        .reservations()
+        .of_app(id)
+        .filter(|reservation| !reservation.is_released && !reservation.is_abandoned);
+    let volumes = reservations.flat_map(|reservation| &reservation.local_volumes.volumes);
+    volumes
+        .filter(|volume| volume.container_path == policy.volume)
+        .map(|volume| volume.persistence_id.clone())
+        .collect()
 }
 
-/// Gives a volume these declared schedules. One with the same times and the same store goes on, also if a command has set it.
+/// Gives a volume these declared schedules, and returns their numbers. A schedule with the same times and the same store goes
+/// on, also if a command has set it.
 fn declare_schedules(
     view: &dyn ClusterView,
     name: &str,
     record: &mut VolumeRecord,
     declared: &[(&String, &BackupPolicy)],
     now: Timestamp,
-) {
+) -> Vec<u32> {
     let mut numbers = Vec::new();
     for &(app, policy) in declared {
         let Some(mut request) = policy.request() else { continue };
-        // Backups record the name of their node, which users can also give by its address.
+        // Backups record the name of their node, which users can also give by its address. A store that fails this
+        // check becomes the `obstacle` below.
         request.store = checked_store(view, &request.store).unwrap_or(request.store);
         let known = record.schedules.iter().position(|known| known.schedule.is_same(&request));
         let at = known.unwrap_or_else(|| {
@@ -89,7 +127,8 @@ fn declare_schedules(
             record.schedules.push(new_schedule(number, request.clone(), now));
             record.schedules.len() - 1
         });
-        let (schedule, obstacle) = (&mut record.schedules[at], backup_obstacle(view, policy));
+        let schedule = &mut record.schedules[at];
+        let obstacle = backup_obstacle(view, policy);
         // Each service with the volume declares the same.
         if numbers.contains(&schedule.number) {
             continue;
@@ -97,14 +136,14 @@ fn declare_schedules(
         numbers.push(schedule.number);
         let declaration =
             Declaration { app: app.clone(), policy: policy.clone(), is_blocked: obstacle.is_some() };
-        if schedule.declared.replace(declaration).is_some_and(|old| old.is_blocked) || obstacle.is_some() {
+        let was_blocked = schedule.declared.as_ref().is_some_and(|old| old.is_blocked);
+        schedule.declared = Some(declaration);
+        if was_blocked || obstacle.is_some() {
             schedule.failure = obstacle;
         }
         schedule.schedule = request;
     }
-    record.schedules.retain(|one| {
-        numbers.contains(&one.number) || one.declared.as_ref().is_none_or(|old| view.is_damaged(&old.app))
-    });
+    numbers
 }
 
 /// What the cluster lacks for a declared backup.
@@ -122,29 +161,43 @@ pub(super) fn backup_obstacle(view: &dyn ClusterView, policy: &BackupPolicy) -> 
 
 /// Names the backups of an app that could not run now.
 pub(crate) fn backup_warnings(view: &dyn ClusterView, app: &App) -> Vec<String> {
-    let policies = BackupPolicy::of(&app.labels).into_iter().flatten().filter(|_| view.nodes().have_names());
-    policies
-        .filter_map(|policy| {
-            Some(format!("{} gets no backups yet: {}", policy.volume, backup_obstacle(view, &policy)?))
-        })
-        .collect()
+    let mut warnings = Vec::new();
+    if !view.nodes().have_names() {
+        return warnings;
+    }
+    // The app comes from a request, whose validation has refused a label that cannot be read.
+    for policy in BackupPolicy::of(&app.labels).unwrap_or_default() {
+        if let Some(obstacle) = backup_obstacle(view, &policy) {
+            warnings.push(format!("{} gets no backups yet: {obstacle}", policy.volume));
+        }
+    }
+    warnings
 }
 
 /// The volumes with a name of their own and with data that no schedule backs up. Empty for a laptop.
 pub(super) fn unscheduled_volumes(view: &dyn VolumesView) -> Vec<String> {
-    let schedules = |name: &String| view.records().volumes.get(name).map_or(&[][..], |one| &one.schedules);
-    // A dump has only its own volume.
-    let has_whole_group = |one: &Schedule| one.policy().is_none_or(|policy| policy.dump.is_none());
     let mut names = Vec::new();
-    for group in
-        volume_groups(view, false).iter().filter(|group| group.machine.is_some() && view.nodes().have_names())
-    {
-        let named: Vec<&str> =
-            group.services.iter().filter_map(|id| view.app(id)).flat_map(AppSpec::named_volumes).collect();
-        if !group.volumes.iter().any(|volume| schedules(&volume.name).iter().any(has_whole_group)) {
-            let own =
-                group.volumes.iter().filter(|one| one.role.is_some() || named.contains(&one.name.as_str()));
-            names.extend(own.map(|volume| volume.name.clone()).filter(|name| schedules(name).is_empty()));
+    if !view.nodes().have_names() {
+        return names;
+    }
+    let schedules =
+        |name: &String| view.records().volumes.get(name).map_or(&[][..], |record| &record.schedules);
+    // A backup has all volumes to which the same instances write. A dump has only its own volume.
+    let has_whole_group = |schedule: &Schedule| schedule.policy().is_none_or(|policy| policy.dump.is_none());
+    for group in volume_groups(view, Grouping::Written) {
+        let has_data = group.machine.is_some();
+        let is_covered =
+            group.volumes.iter().any(|volume| schedules(&volume.name).iter().any(has_whole_group));
+        if !has_data || is_covered {
+            continue;
+        }
+        let apps = group.services.iter().filter_map(|id| view.app(id));
+        let named: Vec<&str> = apps.flat_map(AppSpec::named_volumes).collect();
+        for volume in group.volumes {
+            let has_name = volume.kind() == VolumeKind::Persistent || named.contains(&volume.name.as_str());
+            if has_name && schedules(&volume.name).is_empty() {
+                names.push(volume.name);
+            }
         }
     }
     names

@@ -1,21 +1,21 @@
-//! Records whether a declared dump has ever been loaded with the present commands and the present image.
+//! Records whether a declared dump has ever been loaded with the present commands and the present image. A *dump* is a
+//! backup that a command such as `pg_dump` writes, and that a second command loads. Only a successful load proves that the
+//! pair works.
 //!
 //! 1. `update_dump_proofs` gives each declared pair of commands a record, and resets it when they or the image change.
-//! 2. While `awaits_proof` holds for the last backup, `verification` tries that. So it goes on until one succeeds.
+//! 2. While the last backup has an `open_proof`, `verification` tries to load it. That repeats with each backup until one loads.
 //! 3. `note_loaded_dump` records the success. Until then, `Records::unloaded_dumps` is a warning.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::backup_policy::BackupPolicy;
-use mesita_api::dumps::DeclaredBackup;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Backup, DumpCommands, Phase, Purpose, Transfer};
-use mesita_api::volume_record::Declaration;
 use mesita_definitions::AppSpec;
 use serde::{Deserialize, Serialize};
 
-use super::backups::owner;
+use super::backups::owning_volume;
 use super::copies::enforces_copies;
 use super::dumps::{check_loadable, declared_dumps, dump_candidates, dump_services};
 use super::records::{Records, RecordsDraft};
@@ -24,6 +24,7 @@ use super::transfer_plan::known_backup;
 use crate::ClusterView;
 use crate::replicas::replica_volumes;
 
+/// Whether one pair of commands has worked. A backup has the number of the transfer that has made it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct DumpProof {
@@ -73,14 +74,16 @@ pub(super) fn update_dump_proofs(view: &dyn ClusterView) -> Option<RecordsDraft>
             draft.put_dump_proofs(volume, &wanted);
         }
     }
-    if draft.has_changes() { Some(draft) } else { None }
+    draft.if_changed()
 }
 
+/// The record for these commands and the present images. If only `load` has changed, the existing backups can still prove it.
 fn present_proof(view: &dyn ClusterView, volume: &str, commands: DumpCommands) -> DumpProof {
     let images = images_of(&dump_services(view, volume));
     let recorded = view.records().proofs_of(volume).iter();
-    let mut of_same_dump = recorded.filter(|one| one.commands.dump == commands.dump && one.images == images);
-    if let Some(unchanged) = of_same_dump.clone().find(|one| one.commands == commands) {
+    let mut of_same_dump =
+        recorded.filter(|proof| proof.commands.dump == commands.dump && proof.images == images);
+    if let Some(unchanged) = of_same_dump.clone().find(|proof| proof.commands == commands) {
         return unchanged.clone();
     }
     let first_transfer = view.records().next_transfer_number();
@@ -89,11 +92,11 @@ fn present_proof(view: &dyn ClusterView, volume: &str, commands: DumpCommands) -
 }
 
 /// The record that a successful load of this backup would complete. A backup by hand has the commands of the first schedule.
-fn open_proof<'a>(view: &'a dyn ClusterView, backup: &Backup) -> Option<&'a DumpProof> {
-    let mut schedules = view.records().volumes.get(owner(backup))?.schedules.iter();
+pub(super) fn open_proof<'a>(view: &'a dyn ClusterView, backup: &Backup) -> Option<&'a DumpProof> {
+    let mut schedules = view.records().volumes.get(owning_volume(backup))?.schedules.iter();
     let schedule = schedules.find(|schedule| !backup.is_scheduled || schedule.has_made(backup))?;
     let commands = schedule.policy()?.dump_commands()?;
-    view.records().proofs_of(owner(backup)).iter().find(|proof| {
+    view.records().proofs_of(owning_volume(backup)).iter().find(|proof| {
         backup.file.is_dump()
             && !proof.is_loaded
             && proof.commands == commands
@@ -101,32 +104,24 @@ fn open_proof<'a>(view: &'a dyn ClusterView, backup: &Backup) -> Option<&'a Dump
     })
 }
 
-/// Whether a backup is verified although its declaration does not ask for that.
-pub(super) fn awaits_proof(view: &dyn ClusterView, backup: &Backup, declaration: &Declaration) -> bool {
-    if open_proof(view, backup).is_none() {
-        return false;
-    }
-    // The label was checked when the app was stored.
-    let written = view.app(&declaration.app).and_then(|app| DeclaredBackup::of(&app.definition.labels).ok());
-    written.iter().flatten().any(|one| one.policy == declaration.policy && !one.skips_first_verification)
-}
-
 /// Records the proof that an ended transfer gives. It counts for all replicas, because they share one backup.
 pub(super) fn note_loaded_dump(view: &dyn ClusterView, transfer: &Transfer, draft: &mut RecordsDraft) {
     let (Purpose::Restore { file, .. } | Purpose::Verify { file, .. }) = &transfer.purpose else {
         return;
     };
+    // A load with a command that the operator has given says nothing about the declared one.
     if transfer.phase != Phase::Done || view.records().loads.contains_key(&transfer.number) {
         return;
     }
-    let Some(backup) = known_backup(view, file).filter(|one| transfer.has_volume(owner(one))) else {
+    let Some(backup) = known_backup(view, file).filter(|one| transfer.has_volume(owning_volume(one))) else {
         return;
     };
-    let Some(proved) = open_proof(view, backup).filter(|one| one.first_transfer <= transfer.number) else {
+    let Some(proved) = open_proof(view, backup).filter(|proof| proof.first_transfer <= transfer.number)
+    else {
         return;
     };
-    let of_replicas = replica_volumes(view, owner(backup)).into_iter().map(|(_, volume)| volume);
-    for volume in BTreeSet::from_iter(of_replicas.chain([owner(backup)])) {
+    let of_replicas = replica_volumes(view, owning_volume(backup)).into_iter().map(|(_, volume)| volume);
+    for volume in BTreeSet::from_iter(of_replicas.chain([owning_volume(backup)])) {
         let mut proofs = view.records().proofs_of(volume).to_vec();
         for proof in &mut proofs {
             proof.is_loaded |= proof.commands == proved.commands && proof.images == proved.images;
@@ -144,11 +139,13 @@ pub(crate) fn check_declared_dumps(
     if !enforces_copies(view) {
         return Ok(warnings);
     }
-    // The release has checked these labels.
+    // The labels of the request are valid. `declared_backups` reports a stored one that cannot be read.
     for policy in apps.iter().flat_map(|app| BackupPolicy::of(&app.definition.labels)).flatten() {
         let Some(commands) = policy.dump_commands() else { continue };
         let services = dump_candidates(apps.iter().map(Arc::as_ref), &policy.volume);
-        services.iter().try_for_each(|app| check_loadable(app, &policy))?;
+        for app in &services {
+            check_loadable(app, &policy)?;
+        }
         let images = images_of(&services);
         let mut proofs = view.records().proofs_of(&policy.volume).iter();
         if !proofs.any(|proof| proof.is_loaded && proof.commands == commands && proof.images == images) {

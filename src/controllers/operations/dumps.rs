@@ -1,4 +1,7 @@
 //! The services in which dumps are made and loaded, and the commands that load them.
+//!
+//! A *dump* is a backup that a command such as `pg_dump` writes in the running container of a service. For a restore or a
+//! verification, the node runs the matching `load` command in a copy of that container.
 
 use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::docker::Parameter;
@@ -53,6 +56,7 @@ pub(super) fn check_loadable(app: &AppSpec, policy: &BackupPolicy) -> Result<(),
     }
 }
 
+/// Whether a transfer is in the phase in which its dump command runs.
 pub(super) fn is_dumping(transfer: &Transfer) -> bool {
     matches!(transfer.purpose, Purpose::Backup { dump: Some(_), .. }) && transfer.phase == Phase::Finishing
 }
@@ -74,11 +78,13 @@ pub(super) fn declared_dumps(view: &dyn ClusterView, volume: &str) -> Vec<DumpCo
     all
 }
 
-/// The settings for an order that reads an archive, still without their tasks.
+/// The commands with which a node loads the archive of an order, if that is a dump. The caller adds the tasks to run them in.
 pub fn load_commands(view: &dyn ClusterView, order: &VolumeOrder) -> Option<LoadSettings> {
-    let ([volume], Step::Fetch { .. } | Step::Verify { .. }) = (&order.volumes[..], &order.step) else {
+    if !matches!(order.step, Step::Fetch { .. } | Step::Verify { .. }) {
         return None;
-    };
+    }
+    // A dump has exactly one volume.
+    let [volume] = &order.volumes[..] else { return None };
     let mut settings = LoadSettings::default();
     settings.declared = declared_dumps(view, &volume.name);
     settings.given_load = view.records().loads.get(&transfer_of(view, &volume.name)?.number).cloned();

@@ -1,15 +1,27 @@
-//! What transfers forbid the services: instances on volumes that are being transferred.
+//! Keeps instances away from volumes. A volume is *held* while a transfer (such as a move or a restore) has stopped its
+//! services for the last step, while it is not clear which copy is the current one, and while a record of it cannot be
+//! read.
+//!
+//! The service framework asks [`volume_hold`] before each launch, and ends the [`held_instances`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::transfers::{Phase, Transfer};
-use mesita_definitions::{Instance, Reservation};
+use mesita_definitions::Instance;
 
-use super::copies::copy_problem;
-use super::volume_groups::{has_volume, uses_any};
+use super::copies::{enforces_copies, location_of};
+use super::volume_groups::uses_any;
 use crate::replicas::{is_planned_stop, replica_wait, transfer_wait};
-use crate::{AppsView, ClusterView, InstanceView};
+use crate::{ClusterView, InstanceView};
+
+/// What in the record of a volume decides whether and where instances may start. After a change, declined offers may fit.
+#[derive(Debug, PartialEq, Eq)]
+pub struct LaunchConditions {
+    problem: Option<String>,
+    /// Number of old copies that their machines have not reported yet. The volume cannot be created anew there.
+    unreported_copies: usize,
+}
 
 fn holding_transfers(view: &dyn ClusterView) -> impl Iterator<Item = &Transfer> {
     view.records().transfers.values().filter(|transfer| transfer.holds_services())
@@ -43,6 +55,43 @@ pub fn volume_hold(view: &dyn ClusterView, volume: &str) -> Option<String> {
     transfer.map(|transfer| format!("it waits for {transfer}")).or_else(|| copy_problem(view, volume))
 }
 
+/// Why no instance may start with a volume until the cluster knows its current copy.
+pub(super) fn copy_problem(view: &dyn ClusterView, name: &str) -> Option<String> {
+    if let Some(problem) = view.records().unreadable_hold(name) {
+        return Some(problem.to_owned());
+    }
+    if !enforces_copies(view) {
+        return None;
+    }
+    let record = view.records().volumes.get(name)?;
+    if record.current.is_some() && location_of(view, name).is_none() {
+        return Some(format!("the masters still record that the volume {name} was given up"));
+    }
+    match (record.conflict(name), snapshot_wait(view, name)) {
+        (Some(conflict), Some(wait)) => Some(format!("{conflict}, and {wait}")),
+        (conflict, wait) => conflict.or(wait),
+    }
+}
+
+/// Names the machines for whose reports a volume waits, after the cluster has started from a snapshot of the registry.
+pub(super) fn snapshot_wait(view: &dyn ClusterView, name: &str) -> Option<String> {
+    let awaited = &view.records().volumes.get(name)?.awaited;
+    if awaited.is_empty() {
+        return None;
+    }
+    let names: Vec<&str> = awaited.iter().map(|machine| machine.name.as_str()).collect();
+    Some(format!(
+        "the cluster was restored from a snapshot, and waits for {}, which may have a newer copy of the volume {name}",
+        names.join(", ")
+    ))
+}
+
+/// The present [`LaunchConditions`] of a volume.
+pub fn launch_conditions(view: &dyn ClusterView, name: &str) -> LaunchConditions {
+    let unreported = view.records().copies(name).iter().filter(|copy| copy.stamp.is_none());
+    LaunchConditions { problem: copy_problem(view, name), unreported_copies: unreported.count() }
+}
+
 /// The instances of an app that must end for a transfer. Those on a lost machine would only be forgotten, not ended.
 pub fn held_instances(view: &dyn ClusterView, id: &str) -> Vec<Arc<Instance>> {
     let can_end =
@@ -68,32 +117,4 @@ pub fn transfer_reasons(view: &dyn ClusterView, id: &str) -> Vec<String> {
         _ => None,
     };
     open.filter_map(reason).collect()
-}
-
-/// The reservation with the data of a persistent volume that its instance uses.
-#[must_use]
-pub fn reservation_of<'a>(view: &'a dyn AppsView, volume: &str) -> Option<&'a Arc<Reservation>> {
-    reservations_with(view, volume)
-        .filter(|one| !one.is_released)
-        .max_by_key(|one| (!one.is_abandoned, one.left_order))
-}
-
-/// The reservations that moves of a persistent volume have left.
-pub(super) fn left_reservations<'a>(
-    view: &'a dyn AppsView,
-    volume: &'a str,
-) -> impl Iterator<Item = &'a Arc<Reservation>> {
-    let used = reservation_of(view, volume).map(|one| &one.instance_id);
-    reservations_with(view, volume).filter(move |one| !one.is_released && Some(&one.instance_id) != used)
-}
-
-/// All reservations with a persistent volume. Its name begins as the ids of the app's instances do.
-pub(super) fn reservations_with<'a>(
-    view: &'a dyn AppsView,
-    volume: &str,
-) -> impl Iterator<Item = &'a Arc<Reservation>> + use<'a> {
-    let (all, volume) = (view.state().reservations().by_instance(), volume.to_owned());
-    let first = format!("{}.", volume.split('#').next().unwrap_or_default());
-    let of_app = all.keys_after(&first).take_while(move |id| id.starts_with(&first));
-    of_app.filter_map(move |id| all.get(id)).filter(move |one| has_volume(one, &volume))
 }

@@ -9,45 +9,69 @@ use mesita_api::transfers::Machine;
 use mesita_base::nearest::similar;
 use mesita_definitions::{AppSpec, Instance};
 
+use super::volume_kind::VolumeKind;
 use crate::{ClusterView, KnownAgent, PlacementView};
 
-/// The resources that decide how full a machine is.
-const COUNTED: [&str; 2] = ["cpus", "mem"];
+/// The use of one resource, in thousandths of its unit.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    used: i64,
+    total: i64,
+}
 
 /// How full a machine is with the instances of the framework.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
-    /// In thousandths, for each of [`COUNTED`].
-    used: [i64; 2],
-    total: [i64; 2],
+    cpus: Usage,
+    memory: Usage,
     pub(super) instances: i64,
 }
 
 /// The loads by agent id.
 pub(crate) type Loads = BTreeMap<String, Load>;
 
+impl Usage {
+    fn add(&mut self, amount: i64, count: i64) {
+        self.used = self.used.saturating_add(amount.saturating_mul(count));
+    }
+
+    fn millionths(self) -> i64 {
+        self.used.saturating_mul(1_000_000) / self.total.max(1)
+    }
+}
+
 impl Load {
     /// The load with so many more instances of an app.
     pub(crate) fn with(mut self, app: &AppSpec, count: i64) -> Self {
-        for (used, name) in self.used.iter_mut().zip(COUNTED) {
-            *used = used.saturating_add(app.resources.milli(name).saturating_mul(count));
-        }
-        Self { instances: self.instances + count, ..self }
+        self.cpus.add(app.resources.milli("cpus"), count);
+        self.memory.add(app.resources.milli("mem"), count);
+        self.instances += count;
+        self
     }
 
     /// Orders machines: by their most used resource in millionths, and then by their instances.
     pub(super) fn rank(self) -> (i64, i64) {
-        let shares = self
-            .used
-            .into_iter()
-            .zip(self.total)
-            .map(|(used, total)| used.saturating_mul(1_000_000) / total.max(1));
-        (shares.max().unwrap_or(0), self.instances)
+        (self.millionths_used(), self.instances)
+    }
+
+    /// How full the machine is, by its most used resource.
+    pub(super) fn percent_used(self) -> i64 {
+        self.millionths_used() / 10_000
+    }
+
+    fn millionths_used(self) -> i64 {
+        self.cpus.millionths().max(self.memory.millionths())
     }
 
     /// The resource of which the machine has too little.
     pub(crate) fn lacks(self) -> Option<&'static str> {
-        (0..COUNTED.len()).find(|at| self.used[*at] > self.total[*at]).map(|at| ["CPUs", "memory"][at])
+        if self.cpus.used > self.cpus.total {
+            Some("CPUs")
+        } else if self.memory.used > self.memory.total {
+            Some("memory")
+        } else {
+            None
+        }
     }
 }
 
@@ -71,10 +95,10 @@ pub(super) fn agent_named<'a>(
         [agent] => Ok(agent),
         [] => {
             let nearest = similar(typed, all().map(|agent| machine_name(&agent.info)));
-            let remedy = nearest.map_or_else(
-                || "`mesita cluster status` lists them".to_owned(),
-                |name| format!("did you mean {name}?"),
-            );
+            let remedy = match nearest {
+                Some(name) => format!("did you mean {name}?"),
+                None => "`mesita cluster status` lists them".to_owned(),
+            };
             Err(MarathonError::NotFound(format!("there is no node {typed} that runs tasks; {remedy}")))
         }
         _ => {
@@ -87,22 +111,31 @@ pub(super) fn agent_named<'a>(
     }
 }
 
-/// The machine that the registry has recorded for a volume. That of the engine outlives its agent, so there a later
-/// agent on the same host counts, too.
-pub(super) fn machine_at(view: &dyn ClusterView, agent_id: &str, host: &str, is_of_engine: bool) -> Machine {
-    let recorded = view.nodes().get(agent_id);
-    let successor = || {
-        view.nodes().agents().find(|agent| is_of_engine && agent.is_reachable && agent.info.hostname == host)
-    };
-    let found = recorded.filter(|agent| agent.is_reachable).or_else(successor).or(recorded);
-    let name = found.map_or_else(|| view.nodes().name(host), |agent| machine_name(&agent.info)).to_owned();
-    Machine { agent_id: found.map_or(agent_id, KnownAgent::id).to_owned(), host: host.to_owned(), name }
+/// The machine that the registry has recorded for a volume. A Docker volume outlives its agent, so if that is down, another
+/// agent of the same host takes its place.
+pub(super) fn machine_at(view: &dyn ClusterView, agent_id: &str, host: &str, kind: VolumeKind) -> Machine {
+    if kind == VolumeKind::Docker && !view.is_reachable(agent_id) {
+        let successor = view.nodes().agents().find(|agent| agent.is_reachable && agent.info.hostname == host);
+        if let Some(successor) = successor {
+            return successor.machine();
+        }
+    }
+    agent_machine(view, agent_id, host)
 }
 
+/// The machine of exactly this agent, which may have left the cluster.
+pub(super) fn agent_machine(view: &dyn ClusterView, agent_id: &str, host: &str) -> Machine {
+    let name = view.nodes().name_of(agent_id, host).to_owned();
+    Machine { agent_id: agent_id.to_owned(), host: host.to_owned(), name }
+}
+
+/// How full each agent is with the instances that have not ended.
 pub(crate) fn machine_loads(view: &dyn ClusterView) -> Loads {
     let empty = |agent: &KnownAgent| {
+        // An agent whose resources cannot be read has room for nothing, which `room_refusal` then reports.
         let resources = Resources::from_wire(&agent.info.resources).unwrap_or_default();
-        Load { total: COUNTED.map(|name| resources.milli(name)), ..Load::default() }
+        let unused = |name| Usage { used: 0, total: resources.milli(name) };
+        Load { cpus: unused("cpus"), memory: unused("mem"), instances: 0 }
     };
     let mut loads: Loads = view.nodes().iter().map(|(id, agent)| (id.clone(), empty(agent))).collect();
     for status in view.app_ids_from("").flat_map(|id| view.statuses(id)).filter(|status| !status.is_over) {
@@ -127,7 +160,9 @@ pub(crate) fn room_refusal(
         return Some(problem);
     }
     let has_other = others.iter().any(|other| other.host == agent.info.hostname);
-    let port = app.fixed_ports().next().filter(|_| has_other);
-    port.map(|port| format!("port {} on {name} is used by another of its instances", port.number))
-        .or_else(|| load.lacks().map(|resource| format!("{name} has not enough free {resource}")))
+    if has_other && let Some(port) = app.fixed_ports().next() {
+        return Some(format!("port {} on {name} is used by another of its instances", port.number));
+    }
+    let resource = load.lacks()?;
+    Some(format!("{name} has not enough free {resource}"))
 }

@@ -1,4 +1,8 @@
 //! Carries out the first remaining step of a migration, and answers the requests about it.
+//!
+//! A *migration* empties one set of machines into another; its *route* names both sets. It replaces the instances without
+//! data, moves the volumes, drains the old agents, and puts the old masters on *standby*, where they get the Raft log but
+//! have no vote. A reversal is a migration on the opposite route, which first *reactivates* the drained agents.
 
 use std::time::Duration;
 
@@ -11,21 +15,24 @@ use mesita_api::migration::{
 use mesita_api::transfers::{Phase, TransferRequest};
 use mesita_base::time::{Mono, Now};
 
-use super::migration_plan::{agents_of_route, checked_route, migration_steps, migration_warnings};
+use super::migration_plan::{
+    StepsWanted, agents_of_route, checked_route, migration_steps, migration_warnings,
+};
 use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
 use super::transfer_plan::{begin_transfer, plan_transfer};
 use super::transfer_updates::cancel_transfer;
-use crate::{AgentAvailability, AppsView, ClusterView, Command, Context, Eviction, OperationsView};
+use crate::{
+    AgentAvailability, AppsView, ClusterView, Command, Context, Eviction, EvictionCause, OperationsView,
+};
 
-/// Interval between looks at a migration. Each goes through all apps.
+/// Interval between checks of a migration. Each goes through all apps.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
-const CAUSE: &str = "the migration";
 
 /// What only this leader knows of the migration.
 #[derive(Debug, Default)]
 pub(super) struct MigrationProgress {
-    next_look: Option<Mono>,
+    next_check: Option<Mono>,
     /// The masters on standby have no votes, as the last check has found.
     has_handed_over: bool,
     /// Why the transfer of the first step cannot begin.
@@ -37,6 +44,7 @@ impl MigrationProgress {
         Self { has_handed_over: true, ..Self::default() }
     }
 
+    /// Works on the first remaining step. Returns an update if the record of the migration changes.
     pub(super) fn advance(
         &mut self,
         view: &dyn OperationsView,
@@ -47,21 +55,21 @@ impl MigrationProgress {
         let migration = view.records().open_migration().cloned();
         let is_over = |eviction: &Eviction| {
             let is_wanted = migration.as_ref().is_some_and(|migration| !migration.reactivates);
-            eviction.cause == CAUSE
+            eviction.cause == EvictionCause::Migration
                 && (!is_wanted || eviction.task_ids.iter().all(|task| view.status_of_task(task).is_none()))
         };
         if view.eviction().is_some_and(is_over) {
             context.commands.push(Command::Evict(None));
         }
         let Some(migration) = migration else { return forget_standby(view) };
-        if let Some(at) = self.next_look.filter(|at| *at > now.mono) {
+        if let Some(at) = self.next_check.filter(|at| *at > now.mono) {
             agenda.wake_at(at);
             return None;
         }
-        self.next_look = Some(now.mono.after(STEP_INTERVAL));
+        self.next_check = Some(now.mono.after(STEP_INTERVAL));
         agenda.wake_at(now.mono.after(STEP_INTERVAL));
         if view.is_any_missing() {
-            // The refusals of the new machines may have opened the old ones.
+            // An instance that no new machine takes may start on an old one, whose offers were declined.
             context.commands.push(Command::ReviveOffers);
         }
         if let Some(number) = migration.transfer {
@@ -77,15 +85,24 @@ impl MigrationProgress {
                 .filter(|agent| agent.availability != AgentAvailability::Active)
                 .map(|agent| agent.id().to_owned())
                 .collect();
+            // An agent in a maintenance window stays drained, so the reversal does not wait for it.
             let is_done = drained.iter().all(|id| view.has_maintenance(id));
             context.commands.extend(drained.into_iter().map(Command::Reactivate));
-            return is_done.then(|| migration_update(view, &Migration { reactivates: false, ..migration }));
+            if !is_done {
+                return None;
+            }
+            return Some(migration_update(view, &Migration { reactivates: false, ..migration }));
         }
-        match migration_steps(view, &migration.route, true).into_iter().next() {
-            Some(step) if step.action == StepAction::HandOver && self.has_handed_over => {}
-            Some(step) if step.problem.is_some() => return None,
-            Some(step) => return self.take_step(view, context, migration, step),
-            None => {}
+        if let Some(step) = migration_steps(view, &migration.route, StepsWanted::First).into_iter().next() {
+            // The hand-over is the last step, and stays in the plan when it is done.
+            let is_done = step.action == StepAction::HandOver && self.has_handed_over;
+            if !is_done {
+                // The status of the migration shows the problem.
+                if step.problem.is_some() {
+                    return None;
+                }
+                return self.take_step(view, context, migration, step);
+            }
         }
         Some(migration_update(view, &Migration { state: MigrationState::Done, ..migration }))
     }
@@ -104,15 +121,18 @@ impl MigrationProgress {
                 let app_id = step.services.first()?.clone();
                 let leaving = view.live_instances(&app_id).filter(|one| old().any(|id| id == one.agent_id));
                 let task_ids = leaving.map(|instance| instance.task_id.clone()).collect();
-                let to = agents_of_route(view, &migration.route)
-                    .1
-                    .iter()
-                    .map(|agent| agent.id().to_owned())
-                    .collect();
-                context.commands.push(Command::Evict(Some(Eviction { app_id, task_ids, to, cause: CAUSE })));
+                let (_, new_agents) = agents_of_route(view, &migration.route);
+                let to = new_agents.iter().map(|agent| agent.id().to_owned()).collect();
+                context.commands.push(Command::Evict(Some(Eviction {
+                    app_id,
+                    task_ids,
+                    to,
+                    cause: EvictionCause::Migration,
+                })));
             }
             StepAction::Move => {
-                let (volume, to) = (step.volumes.first()?.name.clone(), step.to.first()?.agent_id.clone());
+                let volume = step.volumes.first()?.name.clone();
+                let to = step.to.first()?.agent_id.clone();
                 match plan_transfer(
                     view,
                     &TransferRequest::Move { volume, to, leaves_host_paths: true },
@@ -159,22 +179,27 @@ impl Operations {
     ) -> MigrationStatus {
         let has_steps = (migration.state.is_open() || migration.state == MigrationState::Planned)
             && !migration.reactivates;
-        let steps = if has_steps { migration_steps(view, &migration.route, false) } else { Vec::new() };
+        let steps =
+            if has_steps { migration_steps(view, &migration.route, StepsWanted::All) } else { Vec::new() };
         let transfer = migration.transfer.and_then(|number| view.records().transfers.get(&number));
-        let first = steps.first().filter(|step| {
-            migration.state == MigrationState::Running
-                && step.action != StepAction::Move
-                && transfer.is_none()
-        });
-        let of_services =
-            first.into_iter().flat_map(|step| &step.services).flat_map(|id| view.reasons(id, now));
-        let of_masters = first.filter(|step| step.action == StepAction::HandOver).map(|_| {
-            "it waits until the new masters have all votes, and copies of the cluster's images and files"
-                .to_owned()
-        });
+        let mut reasons = Vec::from_iter(self.migration.refusal.clone());
+        // A move shows its reasons in its transfer.
+        if migration.state == MigrationState::Running
+            && transfer.is_none()
+            && let Some(step) = steps.first()
+            && step.action != StepAction::Move
+        {
+            for id in &step.services {
+                reasons.extend(view.reasons(id, now));
+            }
+            if step.action == StepAction::HandOver {
+                let wait = "it waits until the new masters have all votes, and copies of the cluster's images and files";
+                reasons.push(wait.to_owned());
+            }
+        }
         MigrationStatus {
             current: transfer.map(|transfer| self.shown_transfer(view, transfer, now)),
-            reasons: self.migration.refusal.iter().cloned().chain(of_services).chain(of_masters).collect(),
+            reasons,
             warnings: migration_warnings(view, &migration.route),
             steps,
             migration,
@@ -193,13 +218,14 @@ fn follow_transfer(view: &dyn ClusterView, mut migration: Migration, number: u64
     match view.records().transfers.get(&number) {
         Some(transfer) if transfer.phase.is_open() => return None,
         Some(transfer) if transfer.phase != Phase::Done => {
-            let outcome = transfer
-                .problem
-                .as_ref()
-                .map_or_else(|| "was cancelled".to_owned(), |problem| format!("has failed: {problem}"));
-            (migration.state, migration.problem) =
-                (MigrationState::Paused, Some(format!("{transfer} {outcome}")));
+            let outcome = match &transfer.problem {
+                Some(problem) => format!("has failed: {problem}"),
+                None => "was cancelled".to_owned(),
+            };
+            migration.state = MigrationState::Paused;
+            migration.problem = Some(format!("{transfer} {outcome}"));
         }
+        // The move is done, or its record is gone. The next plan has the step again if the data has not moved.
         _ => {}
     }
     Some(migration_update(view, &Migration { transfer: None, ..migration }))
@@ -212,7 +238,10 @@ fn forget_standby(view: &dyn ClusterView) -> Option<RecordsDraft> {
         view.nodes().get(id).is_some_and(|agent| agent.availability != AgentAvailability::Active)
     };
     draft.update.standby_agent_ids.retain(is_out_of_use);
-    (draft.update.standby_agent_ids != view.state().operations().standby_agent_ids()).then_some(draft)
+    if draft.update.standby_agent_ids == view.state().operations().standby_agent_ids() {
+        return None;
+    }
+    Some(draft)
 }
 
 /// The migration after a request, and the update that records it.
@@ -221,7 +250,8 @@ pub(super) fn change_migration(
     request: &MigrationRequest,
     now: Now,
 ) -> Result<(Migration, Option<RecordsDraft>), MarathonError> {
-    let (records, mut draft) = (view.records(), RecordsDraft::new(view.state()));
+    let records = view.records();
+    let mut draft = RecordsDraft::new(view.state());
     let missing = || {
         MarathonError::NotFound(
             "no migration goes on; `mesita cluster migrate --help` says how to begin one".to_owned(),
@@ -249,12 +279,17 @@ pub(super) fn change_migration(
         },
     };
     let transfer = migration.transfer.and_then(|number| records.transfers.get(&number));
-    if matches!(
+    let ends_step = matches!(
         request,
         MigrationRequest::Cancel | MigrationRequest::Reverse | MigrationRequest::ReverseOf(_)
-    ) && let Some(Ok(cancelled)) = transfer.map(|transfer| cancel_transfer(view, transfer, now.wall))
+    );
+    // If it is too late to cancel the move, that runs to its end, and a reversal waits for it.
+    if ends_step
+        && let Some(transfer) = transfer
+        && let Ok(cancelled) = cancel_transfer(view, transfer, now.wall)
     {
-        (draft, migration.transfer) = (cancelled, None);
+        draft = cancelled;
+        migration.transfer = None;
     }
     draft.put_migration(&migration);
     Ok((migration, Some(draft)))
@@ -296,8 +331,10 @@ fn begin_migration(view: &dyn OperationsView, route: &Route, now: Now) -> Result
         }
         None => {}
     }
-    let problems: Vec<String> =
-        migration_steps(view, &new.route, false).into_iter().filter_map(|step| step.problem).collect();
+    let problems: Vec<String> = migration_steps(view, &new.route, StepsWanted::All)
+        .into_iter()
+        .filter_map(|step| step.problem)
+        .collect();
     if problems.is_empty() {
         Ok(new)
     } else {

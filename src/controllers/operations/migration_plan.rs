@@ -1,7 +1,11 @@
 //! Finds the steps that remain of a migration. They follow from what is still on the old machines, so a new leader, a
 //! deployment or a reversal needs no bookkeeping.
 //!
-//! Services without data go first, one after another, because they try the new machines without risk. Then the volumes move.
+//! Services without data go first, one after another, because they try the new machines without risk. Then the volumes
+//! move, those of primaries last. Then the old agents are drained. If a whole zone is left, its masters finally hand their
+//! votes over.
+//!
+//! The *route* of a migration names the old and the new machines: a node, a zone, or all others.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +15,12 @@ use mesita_api::migration::{MachineSet, MigrationStep, Route, StepAction};
 use mesita_api::transfers::Machine;
 use mesita_definitions::{AppSpec, Instance};
 
-use super::copies::copy_problem;
-use super::machines::{Loads, agent_named, machine_at, machine_loads, room_refusal};
+use super::holds::copy_problem;
+use super::machines::{Loads, agent_machine, agent_named, machine_loads, room_refusal};
 use super::transfer_plan::readable_machine;
 use super::volume_groups::{
-    VolumeGroup, group_problem, host_path_problem, is_abandoned_volume, place_group_among, uses_any,
-    volume_groups,
+    Grouping, VolumeGroup, group_problem, host_path_problem, is_abandoned_volume, place_group_among,
+    uses_any, volume_groups,
 };
 use crate::replicas::is_primary;
 use crate::{AgentAvailability, ClusterView, KnownAgent, OperationsView, PlacementView};
@@ -25,6 +29,14 @@ use crate::{AgentAvailability, ClusterView, KnownAgent, OperationsView, Placemen
 const ZONE: &str = "zone";
 /// What a stop, the last copy and the first health check take beside the data and the start of a container, in milliseconds.
 const SWITCH_MS: u64 = 2_000;
+
+/// How much of the plan a caller needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StepsWanted {
+    /// The plan may end after its first step, which saves time.
+    First,
+    All,
+}
 
 impl KnownAgent {
     /// The value of one of its attributes.
@@ -46,7 +58,7 @@ impl KnownAgent {
         self.text_attribute(node_attributes::ROLE).is_some_and(|role| role == "manager")
     }
 
-    /// Whether it belongs to a set. A recorded set names a node by the id of its agent.
+    /// Whether the agent belongs to one end of a route, whose other end is `other`. A node is named by its name or its agent id.
     pub fn is_in(&self, set: &MachineSet, other: &MachineSet) -> bool {
         match set {
             MachineSet::Zone(zone) => self.zone().is_some_and(|own| own.eq_ignore_ascii_case(zone)),
@@ -72,6 +84,7 @@ pub(super) fn checked_route(view: &dyn ClusterView, route: &Route) -> Result<Rou
     let named = |set: &MachineSet| match set {
         MachineSet::Node(typed) => agent_named(view, typed).map(|agent| {
             let name = agent.machine().name;
+            // If several agents have the name, only the id says which one is meant.
             MachineSet::Node(if agent_named(view, &name).is_ok() { name } else { agent.id().to_owned() })
         }),
         other => Ok(other.clone()),
@@ -107,13 +120,15 @@ pub(super) fn checked_route(view: &dyn ClusterView, route: &Route) -> Result<Rou
 pub(super) fn migration_steps(
     view: &dyn OperationsView,
     route: &Route,
-    only_first: bool,
+    wanted: StepsWanted,
 ) -> Vec<MigrationStep> {
     let (from, mut to) = agents_of_route(view, route);
     let hand_over = hand_over_step(route, &from, &to);
     to.retain(|agent| agent.takes_tasks());
     let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
-    let (mut steps, mut loads, mut drained) = (Vec::new(), machine_loads(view), Vec::new());
+    let mut steps = Vec::new();
+    let mut loads = machine_loads(view);
+    let mut drained = Vec::new();
     for app in view.apps() {
         let present = view.statuses(app.id()).filter(|status| {
             old.contains(status.instance.agent_id.as_str()) && !status.is_over && !status.is_unreachable
@@ -123,13 +138,16 @@ pub(super) fn migration_steps(
             .partition(|one| !app.is_global && view.can_move(app, one));
         if !leaving.is_empty() {
             steps.push(replacement_step(view, app, &leaving, &to, &mut loads));
-            if only_first {
+            if wanted == StepsWanted::First {
                 return steps;
             }
         }
-        drained.extend(others.iter().any(|one| !view.has_data_on_machine(one)).then(|| app.id().to_owned()));
+        // Only the drain ends an instance that can neither get a successor nor move with its data.
+        if others.iter().any(|instance| !view.has_data_on_machine(instance)) {
+            drained.push(app.id().to_owned());
+        }
     }
-    let mut groups = volume_groups(view, true);
+    let mut groups = volume_groups(view, Grouping::Mounted);
     groups.sort_by_cached_key(|group| group.services.iter().any(|id| is_primary(view, id)));
     for group in groups {
         if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
@@ -138,16 +156,16 @@ pub(super) fn migration_steps(
             steps.push(move_step(view, group, route, &to, &mut loads));
         }
     }
-    let is_open = |agent: &&&KnownAgent| match agent.availability {
+    let needs_drain = |agent: &&&KnownAgent| match agent.availability {
         AgentAvailability::Active | AgentAvailability::Paused => true,
         AgentAvailability::MovesServices(_) | AgentAvailability::Draining => agent.is_reachable,
         AgentAvailability::Drained => false,
     };
-    let open: Vec<Machine> = from.iter().filter(is_open).map(|agent| agent.machine()).collect();
+    let open: Vec<Machine> = from.iter().filter(needs_drain).map(|agent| agent.machine()).collect();
     if !open.is_empty() {
         let placed: Vec<String> =
             drained.iter().filter(|id| view.app(id).is_some_and(|app| !app.is_global)).cloned().collect();
-        let problem = host_path_problem(view, &placed).filter(|_| !route.leaves_host_paths);
+        let problem = if route.leaves_host_paths { None } else { host_path_problem(view, &placed) };
         steps.push(MigrationStep {
             action: StepAction::Drain,
             services: drained,
@@ -160,6 +178,7 @@ pub(super) fn migration_steps(
     steps
 }
 
+/// The step that replaces the `leaving` instances of an app on the agents `to`. It adds their successors to `loads`.
 fn replacement_step(
     view: &dyn PlacementView,
     app: &AppSpec,
@@ -168,8 +187,9 @@ fn replacement_step(
     loads: &mut Loads,
 ) -> MigrationStep {
     let mut step = MigrationStep { services: vec![app.id().to_owned()], ..MigrationStep::default() };
-    let staying =
-        view.live_instances(app.id()).filter(|one| leaving.iter().all(|left| left.task_id != one.task_id));
+    let staying = view
+        .live_instances(app.id())
+        .filter(|instance| leaving.iter().all(|left| left.task_id != instance.task_id));
     let mut placed: Vec<Instance> = staying.cloned().collect();
     // Successors may run already.
     for _ in 0..leaving.len().min(app.instances().saturating_sub(placed.len())) {
@@ -189,7 +209,7 @@ fn replacement_step(
         placed.push(view.planned_instance(app, agent));
         step.to.push(agent.machine());
     }
-    step.from = leaving.iter().map(|one| machine_at(view, &one.agent_id, &one.host, false)).collect();
+    step.from = leaving.iter().map(|one| agent_machine(view, &one.agent_id, &one.host)).collect();
     for machines in [&mut step.from, &mut step.to] {
         machines.sort_by_key(|machine| (machine.name.clone(), machine.agent_id.clone()));
         machines.dedup();
@@ -197,6 +217,7 @@ fn replacement_step(
     step
 }
 
+/// The step that moves a group of volumes to one of the agents `to`. It adds their instances to `loads`.
 fn move_step(
     view: &dyn PlacementView,
     group: VolumeGroup,
@@ -204,30 +225,48 @@ fn move_step(
     to: &[&KnownAgent],
     loads: &mut Loads,
 ) -> MigrationStep {
-    let problem = group_problem(view, &group)
-        .or_else(|| group.volumes.iter().find_map(|volume| copy_problem(view, &volume.name)))
-        .or_else(|| readable_machine(view, &group).err().map(|error| error.to_string()))
-        .or_else(|| host_path_problem(view, &group.services).filter(|_| !route.leaves_host_paths));
-    let target = problem.map_or_else(|| place_group_among(view, &group, to, loads), Err);
+    let mut problem = move_problem(view, &group, route);
+    let mut target = Vec::new();
+    if problem.is_none() {
+        match place_group_among(view, &group, to, loads) {
+            Ok(machine) => target.push(machine),
+            Err(no_room) => problem = Some(no_room.to_string()),
+        }
+    }
     let instances = group.services.iter().flat_map(|id| view.live_instances(id));
     let users = instances.filter(|one| uses_any(one, &group.volumes));
     let start_ms = users
-        .map(|one| {
-            one.started_ns
-                .map_or(0, |started| started.saturating_sub(one.staged_ns).max(0).unsigned_abs() / 1_000_000)
+        .map(|instance| {
+            instance.started_ns.map_or(0, |started| {
+                started.saturating_sub(instance.staged_ns).max(0).unsigned_abs() / 1_000_000
+            })
         })
         .max();
     MigrationStep {
         action: StepAction::Move,
         from: group.machine.into_iter().collect(),
-        to: target.iter().cloned().collect(),
-        problem: target.err(),
-        // The last start may have had to get its image.
+        to: target,
+        problem,
+        // The estimate limits the time of the last start, which may have included the pull of an image.
         pause_ms: start_ms.map_or(0, |start_ms| SWITCH_MS + start_ms.min(SWITCH_MS)),
         services: group.services,
         volumes: group.volumes,
         bytes: None,
     }
+}
+
+/// Why a group of volumes cannot leave its machine.
+fn move_problem(view: &dyn ClusterView, group: &VolumeGroup, route: &Route) -> Option<String> {
+    if let Some(problem) = group_problem(view, group) {
+        return Some(problem);
+    }
+    if let Some(problem) = group.volumes.iter().find_map(|volume| copy_problem(view, &volume.name)) {
+        return Some(problem);
+    }
+    if let Err(error) = readable_machine(view, group) {
+        return Some(error.to_string());
+    }
+    if route.leaves_host_paths { None } else { host_path_problem(view, &group.services) }
 }
 
 /// What the user should know about the masters after a migration.
@@ -236,24 +275,25 @@ pub(super) fn migration_warnings(view: &dyn ClusterView, route: &Route) -> Vec<S
     let leaving = from.iter().filter(|agent| agent.has_master()).count();
     let staying = view.nodes().iter().filter(|(_, agent)| agent.has_master()).count() - leaving;
     let is_weaker = matches!(route.from, MachineSet::Zone(_)) && staying > 0 && staying < leaving.min(3);
-    Vec::from_iter(is_weaker.then(|| {
-        format!("only {staying} master(s) will vote, so the cluster will not survive the loss of one")
-    }))
+    if !is_weaker {
+        return Vec::new();
+    }
+    vec![format!("only {staying} master(s) will vote, so the cluster will not survive the loss of one")]
 }
 
 fn hand_over_step(route: &Route, from: &[&KnownAgent], to: &[&KnownAgent]) -> Option<MigrationStep> {
     let masters = |agents: &[&KnownAgent]| {
         agents.iter().filter(|agent| agent.has_master()).map(|agent| agent.machine()).collect::<Vec<_>>()
     };
-    let (from, to) = (masters(from), masters(to));
-    let problem = to
-        .is_empty()
-        .then(|| format!("{} has no master; let machines join there with a token for masters", route.to));
-    (matches!(route.from, MachineSet::Zone(_)) && !from.is_empty()).then(|| MigrationStep {
-        action: StepAction::HandOver,
-        from,
-        to,
-        problem,
-        ..MigrationStep::default()
-    })
+    let from = masters(from);
+    let to = masters(to);
+    if !matches!(route.from, MachineSet::Zone(_)) || from.is_empty() {
+        return None;
+    }
+    let mut step = MigrationStep { action: StepAction::HandOver, from, to, ..MigrationStep::default() };
+    if step.to.is_empty() {
+        step.problem =
+            Some(format!("{} has no master; let machines join there with a token for masters", route.to));
+    }
+    Some(step)
 }

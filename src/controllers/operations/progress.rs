@@ -1,4 +1,10 @@
-//! Lets the operations take turns, and passes events to them. Each keeps its own state.
+//! Drives all operations, and passes events to them. Each keeps its own state.
+//!
+//! An event or a deadline makes a *check* due. [`Operations::begin_check`] queues its stages, and the service framework
+//! calls [`Operations::advance`] once for each. The first stage that updates the records ends the check: all records share
+//! one revision, so the next check waits until the registry has committed that update.
+//!
+//! An *order* tells a node to do one step with volumes. A *survey* is the order to report which copies of volumes the node has.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,19 +38,19 @@ pub struct Operations {
     pub(super) addresses: AddressCheck,
     cleanups: CleanupProgress,
     copies: CopyProgress,
-    declared: DeclaredBackups,
+    pub(super) declared: DeclaredBackups,
     pub(super) surveys: Surveys,
     pub(super) migration: MigrationProgress,
     pub(super) rebalancer: Rebalancer,
     pub(super) autoscaler: Autoscaler,
     agenda: Agenda,
-    /// What remains of the present check, the next part first.
-    parts: VecDeque<Part>,
+    /// What remains of the present check, the next stage first.
+    stages: VecDeque<Stage>,
     /// The number of the last proposal.
     proposal: u64,
     /// Something has happened that may let an operation go on.
     is_due: bool,
-    /// Whether the cluster had named nodes at the last check.
+    /// Whether a check has found that services start only on current copies. The first such check looks at all volumes.
     was_enforced: bool,
 }
 
@@ -52,16 +58,17 @@ pub struct Operations {
 #[derive(Debug, Default)]
 pub(super) struct Agenda {
     /// The number of the last order.
-    pub(super) round: u64,
+    pub(super) last_order: u64,
     next_check: Option<Mono>,
 }
 
-/// The work of one turn. Each part sees the services after the commands of the part before.
+/// The work of one call of [`Operations::advance`]. Each stage sees the services after the commands of the stage before.
 #[derive(Debug)]
-enum Part {
+enum Stage {
     Addresses,
     Copies,
     SurveyAnswers,
+    /// Queues the next two stages for each open transfer.
     Transfers,
     /// Ends the instances that a transfer has left on its old machine.
     Leftovers(Box<Transfer>),
@@ -75,14 +82,14 @@ enum Part {
 }
 
 impl Agenda {
-    /// Asks for the next look at this time at the latest.
+    /// Asks for the next check at this time at the latest.
     pub(super) fn wake_at(&mut self, time: Mono) {
         self.next_check = Some(self.next_check.map_or(time, |earlier| earlier.min(time)));
     }
 
-    pub(super) fn next_round(&mut self) -> u64 {
-        self.round += 1;
-        self.round
+    pub(super) fn next_order_number(&mut self) -> u64 {
+        self.last_order += 1;
+        self.last_order
     }
 }
 
@@ -94,92 +101,104 @@ impl Operations {
 
     /// Begins a check of all operations, if one is due and the registry has answered the last proposal.
     pub fn begin_check(&mut self, now: Mono, is_allowed: bool, committed_seq: u64) {
-        self.is_due |= self.agenda.next_check.take_if(|at| *at <= now).is_some();
+        if self.agenda.next_check.is_some_and(|at| at <= now) {
+            self.agenda.next_check = None;
+            self.is_due = true;
+        }
         if self.is_due && is_allowed && committed_seq >= self.proposal {
-            (self.is_due, self.agenda.next_check) = (false, None);
-            self.parts.extend([
-                Part::Addresses,
-                Part::Copies,
-                Part::SurveyAnswers,
-                Part::Transfers,
-                Part::Migration,
-                Part::Autoscaling,
-                Part::Rebalancing,
-                Part::Schedules,
-                Part::Cleanups,
-                Part::SurveyOrders,
+            self.is_due = false;
+            self.agenda.next_check = None;
+            self.stages.extend([
+                Stage::Addresses,
+                Stage::Copies,
+                Stage::SurveyAnswers,
+                Stage::Transfers,
+                Stage::Migration,
+                Stage::Autoscaling,
+                Stage::Rebalancing,
+                Stage::Schedules,
+                Stage::Cleanups,
+                Stage::SurveyOrders,
             ]);
         }
     }
 
     /// Whether the check needs another call of [`Operations::advance`].
     pub fn is_checking(&self) -> bool {
-        !self.parts.is_empty()
+        !self.stages.is_empty()
     }
 
-    /// Does the next part of the check. The first update of the records ends the check.
+    /// Does the next stage of the check. The first update of the records ends the check.
     pub fn advance(&mut self, view: &dyn OperationsView, context: &mut Context) {
-        if let Some(draft) = self.parts.pop_front().and_then(|part| self.advance_part(view, context, part)) {
-            self.parts.clear();
+        let Some(stage) = self.stages.pop_front() else { return };
+        if let Some(draft) = self.advance_stage(view, context, stage) {
+            self.stages.clear();
             context.commands.push(Command::Record(Box::new(draft.finish())));
         }
     }
 
-    fn advance_part(
+    fn advance_stage(
         &mut self,
         view: &dyn OperationsView,
         context: &mut Context,
-        part: Part,
+        stage: Stage,
     ) -> Option<RecordsDraft> {
         let agenda = &mut self.agenda;
-        match part {
-            Part::Addresses => readdress_volumes(view),
-            Part::Copies => {
-                if enforces_copies(view) && !std::mem::replace(&mut self.was_enforced, true) {
-                    volume_names(view).iter().for_each(|name| self.note_volume(name));
+        match stage {
+            Stage::Addresses => readdress_volumes(view),
+            Stage::Copies => {
+                if enforces_copies(view) && !self.was_enforced {
+                    self.was_enforced = true;
+                    for name in &volume_names(view) {
+                        self.note_volume(name);
+                    }
                 }
                 self.copies.advance(view, context, &mut self.surveys)
             }
-            Part::SurveyAnswers => self.surveys.apply_surveys(view, context),
-            Part::Transfers => {
+            Stage::SurveyAnswers => self.surveys.apply_surveys(view, context),
+            Stage::Transfers => {
                 let open: Vec<&Transfer> = view.records().open_transfers().collect();
                 self.transfers
                     .retain(|number, work| open.iter().any(|one| one.number == *number && work.is_for(one)));
-                open.into_iter()
-                    .rev()
-                    .for_each(|one| self.parts.push_front(Part::Leftovers(Box::new(one.clone()))));
+                for one in open.into_iter().rev() {
+                    self.stages.push_front(Stage::Leftovers(Box::new(one.clone())));
+                }
                 None
             }
-            Part::Leftovers(transfer) => {
+            Stage::Leftovers(transfer) => {
                 let begin = || TransferWork::begin(view, context, agenda, &mut self.surveys, &transfer);
                 let mut work = self.transfers.remove(&transfer.number).unwrap_or_else(begin);
                 work.end_leftovers(view, context, &transfer);
-                self.parts.push_front(Part::Transfer(transfer, Box::new(work)));
+                self.stages.push_front(Stage::Transfer(transfer, Box::new(work)));
                 None
             }
-            Part::Transfer(transfer, work) => {
+            Stage::Transfer(transfer, work) => {
                 let work = self.transfers.entry(transfer.number).or_insert(*work);
                 let early_end = work.advance_transfer(view, context, agenda, &self.surveys, &transfer);
                 early_end.or_else(|| self.advance_together(view, context, &transfer))
             }
-            Part::Migration => self.migration.advance(view, context, agenda),
-            Part::Autoscaling => self.autoscaler.advance(view, context, agenda),
-            Part::Rebalancing => self.rebalancer.advance(view, context, agenda),
-            Part::Schedules => self
+            Stage::Migration => self.migration.advance(view, context, agenda),
+            Stage::Autoscaling => self.autoscaler.advance(view, context, agenda),
+            Stage::Rebalancing => self.rebalancer.advance(view, context, agenda),
+            Stage::Schedules => self
                 .declared
                 .advance(view, agenda, context.now)
                 .or_else(|| update_dump_proofs(view))
                 .or_else(|| update_cluster_backups(view, None, context.now.wall))
-                .or_else(|| advance_verifications(view, context.now.wall))
+                .or_else(|| advance_verifications(view, &self.declared, context.now.wall))
                 .or_else(|| advance_schedules(view, agenda, context.now)),
-            Part::Cleanups => self.cleanups.advance(view, context, agenda, &mut self.surveys),
-            Part::SurveyOrders => self.surveys.order_surveys(view, context, agenda),
+            Stage::Cleanups => self.cleanups.advance(view, context, agenda, &mut self.surveys),
+            Stage::SurveyOrders => {
+                self.surveys.order_surveys(view, context, agenda);
+                None
+            }
         }
     }
 
     /// Notes the number of the proposal for [`Command::Record`].
     pub fn on_proposed(&mut self, seq: u64) {
-        (self.proposal, self.is_due) = (seq, true);
+        self.proposal = seq;
+        self.is_due = true;
     }
 
     /// Handles the answer to [`Command::MeasureLoad`].
@@ -191,13 +210,15 @@ impl Operations {
     /// Notes that the masters on standby do not vote, as of this revision of the records.
     pub fn on_handed_over(&mut self, state: &State, revision: u64) {
         if revision == state.operations().revision() {
-            (self.migration, self.is_due) = (MigrationProgress::handed_over(), true);
+            self.migration = MigrationProgress::handed_over();
+            self.is_due = true;
         }
     }
 
     /// Notes that a record has changed.
     pub fn note_records(&mut self) {
-        (self.migration, self.is_due) = (MigrationProgress::default(), true);
+        self.migration = MigrationProgress::default();
+        self.is_due = true;
     }
 
     /// Notes a change of an app or its instances.
@@ -207,7 +228,8 @@ impl Operations {
 
     /// Notes a new definition of an app, or its removal.
     pub fn note_app(&mut self, id: &str, app: Option<&AppSpec>) {
-        self.is_due |= self.autoscaler.note_app(id, app) | self.declared.note_app(id, app);
+        self.is_due |= self.autoscaler.note_app(id, app);
+        self.is_due |= self.declared.note_app(id, app);
     }
 
     /// Notes a change of an agent.
@@ -223,30 +245,33 @@ impl Operations {
 
     /// Notes that the place or the record of a volume has changed.
     pub fn note_volume(&mut self, name: &str) {
-        self.surveys.note_change(name, self.agenda.round);
+        self.surveys.note_change(name, self.agenda.last_order);
         self.copies.unchecked.insert(name.to_owned());
         self.is_due = true;
     }
 
     /// Has the agent of an instance surveyed after a launch, if that has created a volume or was refused.
     pub fn note_launch_result(&mut self, records: &Records, instance: &Instance, is_refused: bool) {
-        let lacks_stamp = |name: &String| {
+        let is_unreported = |name: &String| {
             let current = records.volumes.get(name).and_then(|record| record.current.as_ref());
             current.is_some_and(|current| current.stamp.is_none())
         };
-        if is_refused || instance_volumes(instance).any(lacks_stamp) {
+        if is_refused || instance_volumes(instance).any(is_unreported) {
             self.surveys.request(&instance.agent_id);
             self.is_due = true;
         }
     }
 
     /// Handles the answer of a node to an order.
-    pub fn on_order_answered(&mut self, round: u64, state: OrderState, now: Now) {
+    pub fn on_order_answered(&mut self, order_number: u64, state: OrderState, now: Now) {
         self.is_due = true;
-        match self.transfers.values_mut().find(|work| work.round == Some(round)) {
-            Some(work) => work.on_answer(state, now.mono),
-            None if self.surveys.on_answer(round, &state) => {}
-            None => self.cleanups.on_answer(round, state, now.mono),
+        if let Some(work) = self.transfers.values_mut().find(|work| work.open_order == Some(order_number)) {
+            work.on_answer(state, now.mono);
+            return;
+        }
+        let is_survey = self.surveys.on_answer(order_number, &state);
+        if !is_survey {
+            self.cleanups.on_answer(order_number, state, now.mono);
         }
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! A move either evens out the instances of its service, or keeps them as even and relieves a fuller machine. So the moves come
 //! to an end.
+//!
+//! A user begins a rebalancing, or sets an interval. With an interval, moves begin by themselves after a machine has joined
+//! or returned.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,12 +15,14 @@ use mesita_api::migration::{InstanceMove, RebalanceRequest, Rebalancing, Rebalan
 use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, Instance};
 
-use super::machines::{Loads, machine_at, machine_loads, room_refusal};
+use super::machines::{Loads, agent_machine, machine_loads, room_refusal};
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use crate::{AppsView, ClusterView, Command, Context, Eviction, EvictionView, InstanceView, KnownAgent};
+use crate::{
+    AppsView, ClusterView, Command, Context, Eviction, EvictionCause, EvictionView, InstanceView, KnownAgent,
+};
 
-/// Interval between looks at a move that has begun.
+/// Interval between checks of a move that has begun.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A move is given up if the successor is not healthy after so long.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -27,7 +32,6 @@ const MAX_PLANNED_MOVES: usize = 100;
 const MAX_TARGETS: usize = 16;
 /// The longest interval of the automatic rebalancing, in seconds: a day.
 const MAX_INTERVAL_SECONDS: u64 = 86_400;
-const CAUSE: &str = "the rebalancing";
 
 /// What only this leader knows of the rebalancing.
 #[derive(Debug, Default)]
@@ -49,7 +53,25 @@ struct Movable<'a> {
     instances: Vec<Instance>,
 }
 
+/// What a move improves.
+#[derive(Clone, Copy)]
+enum MoveGoal {
+    /// The instances of its service become more even.
+    Spread,
+    /// They stay as even, and a fuller machine is relieved.
+    Load,
+}
+
+/// A possible move of an instance.
+struct Candidate<'a> {
+    /// The position of the instance in its [`Movable`].
+    index: usize,
+    target: &'a KnownAgent,
+    shown: InstanceMove,
+}
+
 impl Rebalancer {
+    /// Follows the present move, or begins the next one. Returns the update that ends a requested rebalancing.
     pub(super) fn advance(
         &mut self,
         view: &dyn EvictionView,
@@ -58,15 +80,18 @@ impl Rebalancer {
     ) -> Option<RecordsDraft> {
         let now = context.now;
         let record = view.records().rebalancing.clone();
-        let interval = record.interval_seconds.map(Duration::from_secs).filter(|_| self.is_wanted);
+        let interval = if self.is_wanted { record.interval_seconds.map(Duration::from_secs) } else { None };
         let is_on = (record.is_running || interval.is_some()) && view.records().open_migration().is_none();
-        if !std::mem::replace(&mut self.was_running, is_on) && is_on {
+        if is_on && !self.was_running {
             self.problems.clear();
         }
+        self.was_running = is_on;
         if self.follow_move(view, context, agenda, is_on) || !is_on {
             return None;
         }
-        if let Some(interval) = interval.filter(|_| !record.is_running) {
+        if !record.is_running
+            && let Some(interval) = interval
+        {
             let at = *self.next_move.get_or_insert_with(|| now.mono.after(interval));
             if at > now.mono {
                 agenda.wake_at(at);
@@ -79,15 +104,22 @@ impl Rebalancer {
         }
         self.next_move = None;
         if let Some(next) = self.planned_moves(view, 1).pop() {
-            let (task_ids, to) = ([next.task.clone()].into(), [next.to.agent_id.clone()].into());
-            let eviction = Eviction { app_id: next.service.clone(), task_ids, to, cause: CAUSE };
+            let task_ids = [next.task.clone()].into();
+            let to = [next.to.agent_id.clone()].into();
+            let eviction =
+                Eviction { app_id: next.service.clone(), task_ids, to, cause: EvictionCause::Rebalancing };
             context.commands.push(Command::Evict(Some(eviction)));
             self.current = Some((next, now.mono));
             return None;
         }
         // Services that are busy now may need moves later.
-        self.is_wanted &= !view.state().deployments().is_empty();
-        record.is_running.then(|| rebalancing_update(view, &Rebalancing { is_running: false, ..record }))
+        if view.state().deployments().is_empty() {
+            self.is_wanted = false;
+        }
+        if !record.is_running {
+            return None;
+        }
+        Some(rebalancing_update(view, &Rebalancing { is_running: false, ..record }))
     }
 
     /// Returns whether the move that has begun goes on.
@@ -100,14 +132,14 @@ impl Rebalancer {
     ) -> bool {
         let now = context.now;
         let Some((current, since)) = self.current.clone() else { return false };
-        let is_ending = view.status_of_task(&current.task).map(|status| status.killing);
+        let old_task = view.status_of_task(&current.task);
         let has_target = view.nodes().get(&current.to.agent_id).is_some_and(KnownAgent::takes_tasks);
         let is_late = now.mono.since(since) >= MOVE_TIMEOUT;
-        if is_on && is_ending.is_some_and(|is_ending| is_ending || has_target && !is_late) {
+        if is_on && old_task.is_some_and(|status| status.killing || (has_target && !is_late)) {
             agenda.wake_at(now.mono.after(CHECK_INTERVAL));
             return true;
         }
-        if is_on && is_late && is_ending.is_some() {
+        if is_on && is_late && old_task.is_some() {
             let reason = view.reasons(&current.service, now.mono).pop().unwrap_or_default();
             let problem = format!(
                 "{} stays on {}, because no instance became healthy on {}: {reason}",
@@ -116,7 +148,7 @@ impl Rebalancer {
             self.problems.insert(current.service, problem);
         }
         self.current = None;
-        if view.eviction().is_some_and(|eviction| eviction.cause == CAUSE) {
+        if view.eviction().is_some_and(|eviction| eviction.cause == EvictionCause::Rebalancing) {
             context.commands.push(Command::Evict(None));
         }
         false
@@ -128,11 +160,11 @@ impl Rebalancer {
         for app in view.apps().filter(|app| !app.is_global && app.instances() > 0) {
             let id = app.id();
             let current = self.current.as_ref().map(|(current, _)| current).filter(|one| one.service == id);
-            let is_at_rest = current.is_some() || !view.has_deployment(id) && view.is_done(id);
+            let is_at_rest = current.is_some() || (!view.has_deployment(id) && view.is_done(id));
             let can_move =
                 |status: InstanceView<'_>| !status.has_ended && view.can_move(app, status.instance);
             if !is_at_rest
-                || self.was_running && self.problems.contains_key(id)
+                || (self.was_running && self.problems.contains_key(id))
                 || !view.statuses(id).all(can_move)
             {
                 continue;
@@ -140,12 +172,12 @@ impl Rebalancer {
             let mut instances: Vec<Instance> =
                 view.statuses(id).map(|status| Instance::clone(status.instance)).collect();
             if let Some(current) =
-                current.filter(|current| instances.iter().any(|one| one.task_id == current.task))
+                current.filter(|current| instances.iter().any(|instance| instance.task_id == current.task))
             {
                 instances.retain(|instance| instance.task_id != current.task);
                 loads.entry(current.from.agent_id.clone()).and_modify(|load| *load = load.with(app, -1));
-                if let Some(target) =
-                    view.nodes().get(&current.to.agent_id).filter(|_| instances.len() < app.instances())
+                if instances.len() < app.instances()
+                    && let Some(target) = view.nodes().get(&current.to.agent_id)
                 {
                     instances.push(view.planned_instance(app, target));
                     loads.entry(current.to.agent_id.clone()).and_modify(|load| *load = load.with(app, 1));
@@ -159,21 +191,24 @@ impl Rebalancer {
     /// The next moves, each of which expects those before it.
     fn planned_moves(&self, view: &dyn EvictionView, most: usize) -> Vec<InstanceMove> {
         let mut loads = machine_loads(view);
-        let (mut apps, mut moves) = (self.movable_apps(view, &mut loads), Vec::new());
+        let mut apps = self.movable_apps(view, &mut loads);
+        let mut moves = Vec::new();
         while moves.len() < most {
             let mut targets: Vec<&KnownAgent> = view.nodes().active().collect();
             targets.sort_by_key(|agent| loads.get(agent.id()).map(|load| load.rank()));
             targets.truncate(MAX_TARGETS);
             // The spread of a service matters for its availability, so it comes first.
-            let next = [true, false].into_iter().find_map(|spreads| {
-                let found = apps.iter().enumerate().filter_map(|(at, movable)| {
-                    Some((at, best_move(view, movable, spreads, &targets, &loads)?))
+            let next = [MoveGoal::Spread, MoveGoal::Load].into_iter().find_map(|goal| {
+                let candidates = apps.iter().enumerate().filter_map(|(at, movable)| {
+                    Some((at, best_move(view, movable, goal, &targets, &loads)?))
                 });
-                found.max_by_key(|(at, (_, _, one))| {
-                    (loads.get(&one.from.agent_id).map(|load| load.rank()), std::cmp::Reverse(*at))
+                // The fullest machine is relieved first, and there the first app.
+                candidates.max_by_key(|(at, candidate)| {
+                    let source_load = loads.get(&candidate.shown.from.agent_id).map(|load| load.rank());
+                    (source_load, std::cmp::Reverse(*at))
                 })
             });
-            let Some((at, (index, target, found))) = next else { break };
+            let Some((at, Candidate { index, target, shown: found })) = next else { break };
             let Movable { app, instances } = &mut apps[at];
             instances[index] = view.planned_instance(app, target);
             loads.entry(found.from.agent_id.clone()).and_modify(|load| *load = load.with(app, -1));
@@ -199,21 +234,22 @@ fn rebalancing_update(view: &dyn AppsView, record: &Rebalancing) -> RecordsDraft
     draft
 }
 
-/// A move of an app that improves its spread, or else the load: the position of the instance, the target, and the move.
+/// The first move of an app that serves a goal. It prefers the machine with most of its instances, and the first target.
 fn best_move<'a>(
     view: &dyn EvictionView,
     movable: &Movable<'_>,
-    spreads: bool,
+    goal: MoveGoal,
     targets: &[&'a KnownAgent],
     loads: &Loads,
-) -> Option<(usize, &'a KnownAgent, InstanceMove)> {
+) -> Option<Candidate<'a>> {
     let Movable { app, instances } = movable;
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    instances.iter().for_each(|instance| *counts.entry(&instance.agent_id).or_default() += 1);
-    let (count, load) = (
-        |id: &str| counts.get(id).copied().unwrap_or(0),
-        |id: &str| loads.get(id).copied().unwrap_or_default(),
-    );
+    for instance in instances {
+        *counts.entry(&instance.agent_id).or_default() += 1;
+    }
+    let count = |id: &str| counts.get(id).copied().unwrap_or(0);
+    let load = |id: &str| loads.get(id).copied().unwrap_or_default();
+    // One instance stands for each agent.
     let sources: BTreeMap<&str, usize> = instances
         .iter()
         .enumerate()
@@ -222,44 +258,50 @@ fn best_move<'a>(
         .collect();
     let mut sources: Vec<(&str, usize)> = sources.into_iter().collect();
     sources.sort_by_key(|(id, _)| std::cmp::Reverse((count(id), load(id).rank())));
-    let (from, at, target) = sources
-        .iter()
-        .flat_map(|(from, at)| targets.iter().map(move |target| (*from, *at, *target)))
-        .find(|(from, at, target)| {
-            let after = load(target.id()).with(app, 1);
-            let relieves = count(from) > count(target.id())
-                && load(from).instances > 1
-                && after.rank() < load(from).rank();
-            if !(if spreads { count(from) > count(target.id()) + 1 } else { relieves }) {
-                return false;
+    for (from, index) in sources {
+        for &target in targets {
+            let to = target.id();
+            let load_after = load(to).with(app, 1);
+            let serves_goal = match goal {
+                MoveGoal::Spread => count(from) > count(to) + 1,
+                MoveGoal::Load => {
+                    count(from) > count(to)
+                        && load(from).instances > 1
+                        && load_after.rank() < load(from).rank()
+                }
+            };
+            if !serves_goal {
+                continue;
             }
             let mut others = instances.clone();
-            let moved = others.swap_remove(*at);
-            view.keeps_spread(app, &moved, target, &others)
-                && room_refusal(view, app, target, &others, after).is_none()
-        })?;
-    let (source, to) = (machine_at(view, from, &instances[at].host, false), target.machine());
-    let reason = if spreads {
-        format!(
-            "{} has {} of its instances, and {} has {}",
-            source.name,
-            count(from),
-            to.name,
-            count(target.id())
-        )
-    } else {
-        let percent = |id: &str| load(id).rank().0 / 10_000;
-        let (more, fewer) = (load(from).instances, load(target.id()).instances);
-        format!(
-            "{} is {} % full with {more} instances, and {} {} % with {fewer}",
-            source.name,
-            percent(from),
-            to.name,
-            percent(target.id())
-        )
-    };
-    let (service, task) = (app.id().to_owned(), instances[at].task_id.clone());
-    Some((at, target, InstanceMove { service, task, from: source, to, reason }))
+            let moved = others.swap_remove(index);
+            if !view.keeps_spread(app, &moved, target, &others)
+                || room_refusal(view, app, target, &others, load_after).is_some()
+            {
+                continue;
+            }
+            let source = agent_machine(view, from, &moved.host);
+            let old = &source.name;
+            let new = target.machine().name;
+            let reason = match goal {
+                MoveGoal::Spread => {
+                    format!("{old} has {} of its instances, and {new} has {}", count(from), count(to))
+                }
+                MoveGoal::Load => format!(
+                    "{old} is {} % full with {} instances, and {new} {} % with {}",
+                    load(from).percent_used(),
+                    load(from).instances,
+                    load(to).percent_used(),
+                    load(to).instances
+                ),
+            };
+            let service = app.id().to_owned();
+            let shown =
+                InstanceMove { service, task: moved.task_id, from: source, to: target.machine(), reason };
+            return Some(Candidate { index, target, shown });
+        }
+    }
+    None
 }
 
 /// The record after a request, and its update.

@@ -1,4 +1,8 @@
 //! The records of operations in their parsed form, and drafts of their updates.
+//!
+//! The registry stores each record as JSON under a key `KIND/NAME`. [`Records`] parses a record once, when it changes. A
+//! controller collects its changes in a [`RecordsDraft`], whose update the registry applies only to the revision that the
+//! draft began with.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +22,7 @@ use super::Scale;
 use super::dump_proofs::DumpProof;
 use super::unreadable_records::UnreadableRecord;
 
-/// The kinds of records. A key is one of these, a slash, and a name.
+/// The kinds of records, each with a field in [`Records`]. A key is one of these, a slash, and a name.
 pub(super) const TRANSFER: &str = "transfer";
 const LOAD: &str = "transfer-load";
 const DUMP_PROOFS: &str = "dump-proofs";
@@ -78,7 +82,7 @@ impl Records {
         }
     }
 
-    /// After an error, the earlier value is gone, too.
+    /// Parses a record into its field. After an error, the earlier value is gone, too.
     fn replace(&mut self, key: &str, text: Option<&str>) -> serde_json::Result<()> {
         if let Some(name) = key.strip_prefix(KEY_PREFIX) {
             self.volumes.remove(name);
@@ -86,6 +90,7 @@ impl Records {
                 self.volumes.insert(name.to_owned(), VolumeRecord::from_stored(text)?);
             }
         }
+        // Only masters write keys, and they put numbers there. No transfer has the number 0, so a damaged key replaces none.
         match key.split_once('/') {
             Some((TRANSFER, number)) => replace_entry(&mut self.transfers, number.parse().unwrap_or(0), text),
             Some((LOAD, number)) => replace_entry(&mut self.loads, number.parse().unwrap_or(0), text),
@@ -112,9 +117,16 @@ impl Records {
 
     /// The volumes that the record with this key concerns.
     pub fn volumes_of(&self, key: &str) -> Vec<String> {
-        let number = key.strip_prefix(TRANSFER).and_then(|rest| rest.strip_prefix('/')?.parse().ok());
-        let of_transfer = number.and_then(|number| self.transfers.get(&number)).map(Transfer::names);
-        of_transfer.unwrap_or_else(|| Vec::from_iter(key.strip_prefix(KEY_PREFIX).map(str::to_owned)))
+        if let Some(name) = key.strip_prefix(KEY_PREFIX) {
+            return vec![name.to_owned()];
+        }
+        if let Some((TRANSFER, number)) = key.split_once('/')
+            && let Ok(number) = number.parse()
+            && let Some(transfer) = self.transfers.get(&number)
+        {
+            return transfer.names();
+        }
+        Vec::new()
     }
 
     /// The transfers that have not ended.
@@ -148,8 +160,8 @@ impl Records {
         self.migration.as_ref().filter(|migration| migration.state.is_open())
     }
 
-    /// An epoch above all earlier ones. It follows the clock, so that it also is above those which nodes remember from
-    /// before the restore of a snapshot.
+    /// The epoch for a new attempt of a transfer: a fencing token, by which nodes refuse the orders of earlier attempts. It follows
+    /// the clock, so that it also is above those which nodes remember from before the restore of a snapshot.
     pub(super) fn next_epoch(&self, now: Timestamp) -> u64 {
         let highest = self.transfers.values().map(|transfer| transfer.epoch).max().unwrap_or(0);
         (highest + 1).max(now.nanos().unsigned_abs() / 1_000_000)
@@ -190,16 +202,29 @@ fn replace_value<T: DeserializeOwned + Default>(value: &mut T, text: Option<&str
 #[derive(Debug)]
 pub(super) struct RecordsDraft {
     pub(super) update: OperationsUpdate,
-    /// The records of volumes as they were, and as they become.
-    volumes: BTreeMap<String, (VolumeRecord, VolumeRecord)>,
+    /// The records of volumes that the draft has touched, by name.
+    volumes: BTreeMap<String, VolumeChange>,
     /// Those of them that cannot be read. A change would overwrite all that they say.
     unreadable: BTreeSet<String>,
 }
 
+#[derive(Debug)]
+struct VolumeChange {
+    old: VolumeRecord,
+    new: VolumeRecord,
+}
+
+impl VolumeChange {
+    /// The registry stores no empty record, so two empty ones are the same.
+    fn is_change(&self) -> bool {
+        self.old != self.new && !(self.old.is_empty() && self.new.is_empty())
+    }
+}
+
 impl RecordsDraft {
     pub(super) fn new(state: &State) -> Self {
-        let (revision, standby_agent_ids) =
-            (state.operations().revision(), state.operations().standby_agent_ids().to_vec());
+        let revision = state.operations().revision();
+        let standby_agent_ids = state.operations().standby_agent_ids().to_vec();
         let update = OperationsUpdate { revision, standby_agent_ids, ..OperationsUpdate::default() };
         Self { update, volumes: BTreeMap::new(), unreadable: BTreeSet::new() }
     }
@@ -210,23 +235,30 @@ impl RecordsDraft {
             || self.changed_volumes().next().is_some()
     }
 
+    /// The draft, unless it changes nothing.
+    pub(super) fn if_changed(self) -> Option<Self> {
+        if self.has_changes() { Some(self) } else { None }
+    }
+
     fn changed_volumes(&self) -> impl Iterator<Item = (&String, &VolumeRecord)> {
-        let changed =
-            self.volumes.iter().filter(|(_, (old, new))| old != new && !(old.is_empty() && new.is_empty()));
-        changed.filter(|(name, _)| !self.unreadable.contains(*name)).map(|(name, (_, new))| (name, new))
+        self.volumes
+            .iter()
+            .filter(|(name, change)| change.is_change() && !self.unreadable.contains(*name))
+            .map(|(name, change)| (name, &change.new))
     }
 
     /// The update. It removes the record of a volume that has nothing left.
     pub(super) fn finish(mut self) -> OperationsUpdate {
         let stored = self.changed_volumes().map(|(name, record)| OperationRecord {
             key: format!("{KEY_PREFIX}{name}"),
-            value: (!record.is_empty()).then(|| record.to_stored().to_string()),
+            value: if record.is_empty() { None } else { Some(record.to_stored().to_string()) },
         });
         let stored: Vec<OperationRecord> = stored.collect();
         self.update.records.extend(stored);
         self.update
     }
 
+    /// Writes a record, or removes it if `value` is `None`.
     fn set(&mut self, kind: &str, name: &str, value: Option<&impl Serialize>) {
         let value = value.map(|value| serde_json::json!(value).to_string());
         self.update.records.push(OperationRecord { key: format!("{kind}/{name}"), value });
@@ -237,7 +269,9 @@ impl RecordsDraft {
     }
 
     pub(super) fn put_joint_transfers(&mut self, transfers: &[Transfer]) {
-        transfers.iter().for_each(|transfer| self.put_transfer(transfer));
+        for transfer in transfers {
+            self.put_transfer(transfer);
+        }
         let numbers: Vec<u64> = transfers.iter().map(|transfer| transfer.number).collect();
         self.set(JOINT, &numbers[0].to_string(), Some(&numbers));
     }
@@ -263,13 +297,11 @@ impl RecordsDraft {
         if records.is_volume_unreadable(name) {
             self.unreadable.insert(name.to_owned());
         }
-        &mut self
-            .volumes
-            .entry(name.to_owned())
-            .or_insert_with(|| (records.volume(name), records.volume(name)))
-            .1
+        let unchanged = || VolumeChange { old: records.volume(name), new: records.volume(name) };
+        &mut self.volumes.entry(name.to_owned()).or_insert_with(unchanged).new
     }
 
+    /// Records a clean-up. The revision and its position in the update give it a unique name.
     pub(super) fn add_cleanup(&mut self, order: VolumeOrder, backup: Option<Backup>, now: Timestamp) {
         let name = format!("{}.{}", self.update.revision, self.update.records.len());
         self.set(CLEANUP, &name, Some(&Cleanup { order, since: Time(now), backup }));
@@ -284,7 +316,7 @@ impl RecordsDraft {
     }
 
     pub(super) fn put_cluster_backups(&mut self, all: &[&ClusterBackup]) {
-        let value = (!all.is_empty()).then(|| serde_json::json!(all).to_string());
+        let value = if all.is_empty() { None } else { Some(serde_json::json!(all).to_string()) };
         self.update.records.push(OperationRecord { key: cluster_backups::RECORD_KEY.to_owned(), value });
     }
 

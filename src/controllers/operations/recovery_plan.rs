@@ -1,18 +1,24 @@
 //! Plans the restores of all volumes that are lost, so that the operator sees each obstacle before the first one begins.
+//!
+//! This is the plan of `mesita volume restore --lost`. Its `problems` prevent the recovery, and its `warnings` do not.
+//! Volumes that an instance mounts together go to one machine, and those to which it writes should come from one backup.
 
 use mesita_api::cluster_backups::{PlannedRestore, RecoveryPlan};
 use mesita_api::copies::CopyState;
 use mesita_api::transfers::{Backup, Machine};
 
-use super::backups::{all_backups, find_backup};
+use super::backups::{all_backups, last_backup};
 use super::contention::{check_replaceable, transfer_of};
-use super::copies::{current_copy, enforces_copies, loss_advice, responsible_machine};
+use super::copies::{current_copy, enforces_copies, is_copy_reachable, responsible_machine};
+use super::copy_advice::loss_advice;
 use super::machines::{Loads, machine_loads};
 use super::transfer_plan::usable_store;
-use super::volume_groups::{VolumeGroup, other_volumes, place_group_among, volume_groups};
+use super::volume_groups::{Grouping, NoRoom, VolumeGroup, other_volumes, place_group_among, volume_groups};
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::replicas::replica_volumes;
 use crate::{ClusterView, KnownAgent, PlacementView, VolumesView};
 
+/// Chooses a backup and a machine for each lost volume.
 pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
     let mut plan = RecoveryPlan::default();
     plan.warnings.extend(view.records().unreadable().map(|(_, problem)| problem.to_owned()));
@@ -21,18 +27,22 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
     if lost.is_empty() {
         return plan;
     }
-    let (written_together, mut loads) = (volume_groups(view, false), machine_loads(view));
-    for group in &volume_groups(view, true) {
+    let written_together = volume_groups(view, Grouping::Written);
+    let mut loads = machine_loads(view);
+    for group in &volume_groups(view, Grouping::Mounted) {
         if group.services.is_empty() {
-            let saved = lost.iter().filter(|name| has(group, name) && find_backup(view, name, None).is_ok());
-            plan.warnings.extend(saved.map(|name| format!("{name} is left out, because no service has it; `mesita volume restore {name}` restores it")));
+            let saved =
+                lost.iter().filter(|name| group.has_volume(name) && last_backup(view, name).is_some());
+            for name in saved {
+                plan.warnings.push(format!("{name} is left out, because no service has it; `mesita volume restore {name}` restores it"));
+            }
             continue;
         }
         let mut restores = Vec::new();
         for part in
-            written_together.iter().filter(|part| part.volumes.iter().all(|one| has(group, &one.name)))
+            written_together.iter().filter(|part| part.volumes.iter().all(|one| group.has_volume(&one.name)))
         {
-            let names = lost.iter().copied().filter(|name| has(part, name));
+            let names = lost.iter().copied().filter(|name| part.has_volume(name));
             restores.extend(choose_backups(view, names.collect(), part.volumes.len(), &mut plan));
         }
         let Some(first) = restores.first().map(|(volumes, _)| volumes.join(", ")) else { continue };
@@ -49,22 +59,26 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
     }
     for app in view.apps().filter(|app| app.instances() > 0 && !app.is_global) {
         let refusals = view.nodes().active().map(|agent| view.placement_refusal(app, agent, &[]));
-        let refusal = refusals.collect::<Option<Vec<String>>>().and_then(|mut all| all.pop());
-        plan.warnings.extend(refusal.map(|refusal| format!("no node can run {}: {refusal}", app.id())));
+        let refusals: Vec<Option<String>> = refusals.collect();
+        if refusals.iter().all(Option::is_some)
+            && let Some(Some(refusal)) = refusals.last()
+        {
+            plan.warnings.push(format!("no node can run {}: {refusal}", app.id()));
+        }
     }
     plan
 }
 
 /// Whether no machine that answers is known to have the current copy of a volume, and no transfer brings one.
 pub(super) fn is_volume_lost(view: &dyn ClusterView, name: &str) -> bool {
-    let Some(record) = view.records().volumes.get(name).filter(|_| enforces_copies(view)) else {
+    if !enforces_copies(view) {
         return false;
-    };
+    }
+    let Some(record) = view.records().volumes.get(name) else { return false };
     let has_no_copy = match current_copy(view, name) {
         Some(current) => {
             current.state == CopyState::Missing
-                || !view
-                    .is_reachable(&responsible_machine(view, &current.machine, record.role.as_ref()).agent_id)
+                || !is_copy_reachable(view, &current, record.kind())
                 || record.awaits(&current.machine)
         }
         None => !record.awaited.is_empty(),
@@ -75,10 +89,11 @@ pub(super) fn is_volume_lost(view: &dyn ClusterView, name: &str) -> bool {
 /// Set if another replica has later data for a lost volume. With its own backup, this one could become the primary.
 pub(super) fn replica_advice(view: &dyn ClusterView, name: &str) -> Option<String> {
     let all = replica_volumes(view, name);
+    // Live data is later than any backup.
     let rank = |volume: &str| {
         (
             view.state().volumes().contains_key(volume) && !is_volume_lost(view, volume),
-            find_backup(view, volume, None).ok().map(|backup| backup.number),
+            last_backup(view, volume).map(|backup| backup.number),
         )
     };
     let (own, _) = all.iter().find(|(_, volume)| *volume == name)?;
@@ -90,7 +105,8 @@ pub(super) fn replica_advice(view: &dyn ClusterView, name: &str) -> Option<Strin
     ))
 }
 
-/// The backups for the lost ones among `count` volumes to which the same services write.
+/// The backups for the lost ones among `count` volumes to which the same services write, each with the volumes that it restores.
+/// If one backup has all `count` volumes, they share one restore.
 fn choose_backups<'a>(
     view: &'a dyn ClusterView,
     lost: Vec<&String>,
@@ -107,21 +123,23 @@ fn choose_backups<'a>(
         let silent = record
             .awaited
             .iter()
-            .find(|one| view.is_reachable(&responsible_machine(view, one, None).agent_id));
-        plan.problems.extend(
-            silent.map(|one| format!("{} has not reported its copies of {name} yet; try again", one.name)),
-        );
+            .find(|one| view.is_reachable(&responsible_machine(view, one, VolumeKind::Docker).agent_id));
+        if let Some(machine) = silent {
+            plan.problems
+                .push(format!("{} has not reported its copies of {name} yet; try again", machine.name));
+        }
         if let Err(busy) = check_replaceable(view, name) {
             plan.problems.push(busy.to_string());
         }
-        plan.problems.extend(record.has(CopyState::Competing).then(|| {
-            format!("a node has a copy of {name} that may be newer than its backups; see `mesita volume copies {name}`")
-        }));
-        let is_usable = |one: &&Backup| {
-            !one.is_of_old_copy
-                && !one.is_of_earlier_volume
-                && one.volumes.contains(name)
-                && usable_store(view, &one.file.store).is_ok()
+        if record.has(CopyState::Competing) {
+            plan.problems.push(
+            format!("a node has a copy of {name} that may be newer than its backups; see `mesita volume copies {name}`"));
+        }
+        let is_usable = |backup: &&Backup| {
+            !backup.is_of_old_copy
+                && !backup.is_of_earlier_volume
+                && backup.volumes.contains(name)
+                && usable_store(view, &backup.file.store).is_ok()
         };
         match all_backups(view).into_iter().rfind(is_usable) {
             Some(backup) => chosen.push((vec![name.clone()], backup)),
@@ -130,14 +148,16 @@ fn choose_backups<'a>(
                 loss_advice(view, name)
             )),
         }
+        // These name a backup that has failed its verification, or is much smaller than earlier ones.
         plan.warnings.extend(record.doubts(name));
     }
-    match chosen.first() {
-        Some(&(_, first)) if chosen.iter().filter(|(_, one)| one.number == first.number).count() == count => {
-            vec![(chosen.into_iter().flat_map(|(names, _)| names).collect(), first)]
-        }
-        _ => chosen,
+    if let Some(&(_, first)) = chosen.first()
+        && chosen.iter().filter(|(_, backup)| backup.number == first.number).count() == count
+    {
+        let names = chosen.into_iter().flat_map(|(names, _)| names).collect();
+        return vec![(names, first)];
     }
+    chosen
 }
 
 /// A machine on which the services of a group can run. If they still have a volume somewhere, it is that one.
@@ -145,7 +165,7 @@ fn recovery_target(
     view: &dyn PlacementView,
     group: &VolumeGroup,
     loads: &mut Loads,
-) -> Result<Machine, String> {
+) -> Result<Machine, NoRoom> {
     let own = group.volumes.iter().filter_map(|volume| Some((volume.name.as_str(), group.machine.clone()?)));
     let mut all = own.chain(group.services.iter().flat_map(|id| other_volumes(view, id, &group.volumes)));
     let fixed =
@@ -153,8 +173,4 @@ fn recovery_target(
     let may_take =
         |agent: &&KnownAgent| fixed.as_ref().is_none_or(|(_, machine)| machine.agent_id == agent.id());
     place_group_among(view, group, &view.nodes().active().filter(may_take).collect::<Vec<_>>(), loads)
-}
-
-fn has(group: &VolumeGroup, name: &str) -> bool {
-    group.volumes.iter().any(|volume| volume.name == name)
 }

@@ -1,9 +1,10 @@
 //! Restores a replicated database as a whole.
 //!
-//! A replica that is restored alone follows the primary again, which undoes the restore. And the replicas choose their primary
-//! themselves, so any of them may be the next one. Therefore each replica gets the same archive, in a transfer of its own, and a
-//! record ties these *joint* transfers together. They go through each phase in one update of the registry: no replica stops
-//! before all have checked the archive, none starts before all have the data, and the failure of one ends them all.
+//! A replica that is restored alone follows the primary again, which undoes the restore. And the replicas choose their
+//! primary themselves, so any of them may be the next one. Therefore each replica gets the same archive, in a transfer of
+//! its own, and a record ties these *joint* transfers together. They go through each phase in one update of the registry:
+//! no replica stops before all have checked the archive, none starts before all have the data, and the failure of one ends
+//! them all.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use mesita_api::transfers::{BackupFile, Purpose, Transfer, TransferRequest, UPLO
 use mesita_base::time::Timestamp;
 use mesita_definitions::AppSpec;
 
-use super::backups::find_backup;
+use super::backups::last_backup;
 use super::contention::replaceable_group;
 use super::machines::machine_loads;
 use super::recovery_plan::is_volume_lost;
@@ -42,8 +43,7 @@ pub(super) fn plan_transfers(
     }
     let replicas = restorable_replicas(view, volume)?;
     let volumes: Vec<String> = replicas.iter().flat_map(|app| app.written_volumes_of_instance(1)).collect();
-    let last =
-        volumes.iter().filter_map(|name| find_backup(view, name, None).ok()).map(|one| one.number).max();
+    let last = volumes.iter().filter_map(|name| last_backup(view, name)).map(|one| one.number).max();
     let file = archive_to_restore(view, volume, backup.or(last), file.as_ref())?;
     let origin = check_origin(view, &file, &volumes, *refuses_other_volume)?;
     let mut transfers = plan_replica_restores(view, &replicas, file, *refuses_other_volume, now)?;
@@ -72,6 +72,7 @@ fn restorable_replicas<'a>(view: &'a dyn AppsView, service: &str) -> Result<Vec<
     Ok(replicas)
 }
 
+/// One transfer for each replica. A replica whose machine is lost goes to a host without another replica, if there is one.
 fn plan_replica_restores(
     view: &dyn VolumesView,
     replicas: &[&AppSpec],
@@ -94,8 +95,7 @@ fn plan_replica_restores(
             let is_bound =
                 group.services.iter().any(|id| other_volumes(view, id, &group.volumes).count() > 0);
             // Without a free machine that fits, replicas share one.
-            if let (false, Ok(machine)) =
-                (is_bound, place_group_among(view, &group, &free, &mut machine_loads(view)))
+            if !is_bound && let Ok(machine) = place_group_among(view, &group, &free, &mut machine_loads(view))
             {
                 transfer = plan_restore(
                     view,
@@ -108,6 +108,7 @@ fn plan_replica_restores(
             }
         }
         taken_hosts.insert(transfer.to.host.clone());
+        // None of these transfers is recorded yet, so each was planned with the same number.
         transfer.number += offset;
         transfer.epoch += offset;
         // An upload goes to the machine of the first replica.
@@ -188,7 +189,7 @@ pub(super) fn joint_transfers<'a>(view: &'a dyn ClusterView, transfer: &'a Trans
     let records = view.records();
     let Some(numbers) = records.joint_numbers(transfer.number) else { return vec![transfer] };
     let all = numbers.iter().filter_map(|number| records.transfers.get(number));
-    all.filter(|one| one.phase.is_open()).collect()
+    all.filter(|transfer| transfer.phase.is_open()).collect()
 }
 
 /// Why the replicas of a joint restore have no primary yet.

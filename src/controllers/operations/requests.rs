@@ -1,18 +1,19 @@
-//! Answers the requests about operations.
-
-use std::collections::BTreeMap;
+//! Answers the requests about transfers, backups, migrations and rebalancing.
+//!
+//! Nothing changes here. A request for a change yields an update of the records, and the caller sends the answer once the
+//! registry has committed that update.
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{OperationRequest, Purpose, Transfer, TransferRequest};
 use mesita_base::time::{Now, Timestamp};
 use mesita_definitions::OperationsUpdate;
-use serde_json::{Value, json};
 
+use super::answers::{BackupOverview, BegunTransfers, OperationAnswer, TransferStatus};
 use super::backups::{all_backups, open_removals, remove_backup};
 use super::cluster_backups::{cluster_schedules, update_cluster_backups};
 use super::contention::{cancel_readers, transfer_of};
 use super::copies::all_copies;
-use super::declared_backups::unscheduled_volumes;
+use super::declared_backups::{DeclaredBackups, unscheduled_volumes};
 use super::dumps::check_given_load;
 use super::machines::agent_named;
 use super::migration::change_migration;
@@ -24,13 +25,13 @@ use super::replica_restores::plan_transfers;
 use super::schedules::{remove_schedule, set_schedule, shown_schedules};
 use super::transfer_plan::{begin_transfer, usable_store};
 use super::transfer_updates::cancel_transfer;
-use super::transfers::unstarted_service;
+use super::transfer_waits::unstarted_service;
 use super::unreadable_records::{discard_numbered_records, discard_volume_record};
 use super::verification::due_verifications;
 use crate::{ClusterView, OperationsView, VolumesView};
 
 impl Operations {
-    /// The document that answers a request, and the update that the registry must record first.
+    /// The answer to a request, and the update that the registry must record first.
     ///
     /// # Errors
     /// The request names something that does not exist, or cannot be carried out now.
@@ -39,67 +40,73 @@ impl Operations {
         view: &dyn OperationsView,
         request: &OperationRequest,
         now: Now,
-    ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
-        let records = view.records();
-        let (document, draft) = match request {
+    ) -> Result<(OperationAnswer, Option<OperationsUpdate>), MarathonError> {
+        let accepted = OperationAnswer::Accepted { warning: None };
+        let (answer, draft) = match request {
             OperationRequest::Transfers => {
-                let all: Vec<Transfer> = records
-                    .transfers
-                    .values()
-                    .map(|transfer| self.shown_transfer(view, transfer, now.mono))
-                    .collect();
-                (json!({ "transfers": all }), None)
+                let all = view.records().transfers.values();
+                let transfers = all.map(|transfer| self.shown_transfer(view, transfer, now.mono)).collect();
+                (OperationAnswer::Transfers { transfers }, None)
             }
             OperationRequest::Transfer(number) => {
-                let transfer = find_transfer(view, *number)?;
-                let mut document = json!(self.shown_transfer(view, transfer, now.mono));
-                if transfer.only_reads() && transfer.stopped.is_some() {
-                    document["unstarted"] = json!(unstarted_service(view, transfer));
-                }
-                (document, None)
+                (self.answer_transfer(view, find_transfer(view, *number)?, now), None)
             }
             OperationRequest::Begin { request, is_dry_run } => match open_move(view, request) {
-                Some(open) => (json!(self.shown_transfer(view, open, now.mono)), None),
+                Some(open) => (self.answer_transfer(view, open, now), None),
                 None => return answer_begin(view, request, None, *is_dry_run, now.wall),
             },
             OperationRequest::Cancel(number) => match discard_numbered_records(view, *number) {
-                Some(draft) => (json!({ "discarded": true }), Some(draft)),
-                None => (json!({}), Some(cancel_transfer(view, find_transfer(view, *number)?, now.wall)?)),
+                Some(draft) => (OperationAnswer::Discarded { discarded: true }, Some(draft)),
+                None => (accepted, Some(cancel_transfer(view, find_transfer(view, *number)?, now.wall)?)),
             },
-            OperationRequest::Backups => (backups_document(view, now), None),
-            OperationRequest::NoteClusterBackup(new) => {
-                (json!({}), update_cluster_backups(view, Some(new), now.wall))
+            OperationRequest::Backups => {
+                (OperationAnswer::Backups(Box::new(backup_overview(view, &self.declared, now))), None)
             }
-            OperationRequest::Copies => (json!({ "volumes": all_copies(view) }), None),
+            OperationRequest::NoteClusterBackup(new) => {
+                (accepted, update_cluster_backups(view, Some(new), now.wall))
+            }
+            OperationRequest::Copies => (OperationAnswer::Copies { volumes: all_copies(view) }, None),
             OperationRequest::RemoveBackup(number) => {
-                remove_backup(view, *number, now.wall).map(|(document, draft)| (document, Some(draft)))?
+                let (answer, draft) = remove_backup(view, *number, now.wall)?;
+                (answer, Some(draft))
             }
             OperationRequest::Schedule(volume, schedule) => {
-                (json!({}), Some(set_schedule(view, volume, schedule, now.wall)?))
+                (accepted, Some(set_schedule(view, volume, schedule, now.wall)?))
             }
             OperationRequest::RemoveSchedule(volume, number) => {
-                (json!({}), Some(remove_schedule(view, volume, *number)?))
+                (accepted, Some(remove_schedule(view, volume, *number)?))
             }
             OperationRequest::Migration => {
-                let migration = records
-                    .migration
-                    .clone()
-                    .ok_or_else(|| MarathonError::NotFound("the cluster has had no migration".to_owned()))?;
-                (json!(self.migration_status(view, migration, now.mono)), None)
+                let Some(migration) = view.records().migration.clone() else {
+                    return Err(MarathonError::NotFound("the cluster has had no migration".to_owned()));
+                };
+                (OperationAnswer::Migration(Box::new(self.migration_status(view, migration, now.mono))), None)
             }
             OperationRequest::Migrate(request) => {
                 let (migration, draft) = change_migration(view, request, now)?;
-                (json!(self.migration_status(view, migration, now.mono)), draft)
+                let status = self.migration_status(view, migration, now.mono);
+                (OperationAnswer::Migration(Box::new(status)), draft)
             }
             OperationRequest::Rebalancing => {
-                (json!(self.rebalancer.status(view, records.rebalancing.clone())), None)
+                let status = self.rebalancer.status(view, view.records().rebalancing.clone());
+                (OperationAnswer::Rebalancing(Box::new(status)), None)
             }
             OperationRequest::Rebalance(request) => {
                 let (record, draft) = change_rebalancing(view, request)?;
-                (json!(self.rebalancer.status(view, record)), Some(draft))
+                (OperationAnswer::Rebalancing(Box::new(self.rebalancer.status(view, record))), Some(draft))
             }
         };
-        Ok((document, draft.map(RecordsDraft::finish)))
+        Ok((answer, draft.map(RecordsDraft::finish)))
+    }
+
+    fn answer_transfer(&self, view: &dyn VolumesView, transfer: &Transfer, now: Now) -> OperationAnswer {
+        let mut status =
+            TransferStatus { transfer: self.shown_transfer(view, transfer, now.mono), unstarted: None };
+        // A backup ends without waiting for the services that it has stopped, so its client must ask.
+        if transfer.only_reads() && transfer.stopped.is_some() {
+            status.unstarted = Some(unstarted_service(view, transfer).cloned());
+        }
+        OperationAnswer::Transfer(Box::new(status))
     }
 }
 
@@ -113,7 +120,7 @@ pub fn answer_begin(
     load: Option<&str>,
     is_dry_run: bool,
     now: Timestamp,
-) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
+) -> Result<(OperationAnswer, Option<OperationsUpdate>), MarathonError> {
     let (mut transfers, mut draft) = match request {
         TransferRequest::UseCopy { volume, copy, .. } if view.records().is_volume_unreadable(volume) => {
             let (transfer, draft) = discard_volume_record(view, volume, copy, now)?;
@@ -127,36 +134,43 @@ pub fn answer_begin(
     };
     if let Some(load) = load {
         check_given_load(view, &transfers[0], load)?;
-        transfers.iter().for_each(|transfer| draft.set_load(transfer.number, Some(load)));
+        for transfer in &transfers {
+            draft.set_load(transfer.number, Some(load));
+        }
     }
     let warnings = cancel_readers(view, &transfers, &mut draft, now);
     transfers[0].warnings.extend(warnings);
-    let mut document = json!(transfers[0]);
     if transfers.len() > 1 {
-        document["joint"] = json!(transfers[1..]);
         draft.put_joint_transfers(&transfers);
     }
-    Ok((document, if is_dry_run { None } else { Some(draft.finish()) }))
+    let first = transfers.remove(0);
+    let answer = OperationAnswer::Begun(Box::new(BegunTransfers { first, joint: transfers }));
+    Ok((answer, if is_dry_run { None } else { Some(draft.finish()) }))
 }
 
-fn backups_document(view: &dyn VolumesView, now: Now) -> Value {
-    let verifying: Vec<u64> = due_verifications(view).iter().map(|(_, backup, _)| backup.number).collect();
-    let out_of_reach =
-        all_backups(view).into_iter().filter(|one| usable_store(view, &one.file.store).is_err());
-    json!({
-        "outOfReach": Vec::from_iter(out_of_reach.map(|backup| backup.number)),
-        "verifying": verifying,
-        "unloaded": BTreeMap::from_iter(view.records().unloaded_dumps()),
-        "unreadable": BTreeMap::from_iter(view.records().unreadable()),
-        "backups": all_backups(view), "schedules": shown_schedules(view), "removals": open_removals(view),
-        "unscheduled": unscheduled_volumes(view), "cluster": cluster_schedules(view, now.wall),
-        "recovery": recovery_plan(view), "revision": view.state().operations().revision(),
-    })
+fn backup_overview(view: &dyn VolumesView, declared: &DeclaredBackups, now: Now) -> BackupOverview {
+    let records = view.records();
+    let backups = all_backups(view);
+    let out_of_reach = backups.iter().filter(|backup| usable_store(view, &backup.file.store).is_err());
+    BackupOverview {
+        out_of_reach: out_of_reach.map(|backup| backup.number).collect(),
+        verifying: due_verifications(view, declared).iter().map(|due| due.backup.number).collect(),
+        unloaded: records.unloaded_dumps().map(|(volume, warning)| (volume.to_owned(), warning)).collect(),
+        unreadable: records.unreadable().map(|(key, problem)| (key.to_owned(), problem.to_owned())).collect(),
+        backups: backups.into_iter().cloned().collect(),
+        schedules: shown_schedules(view),
+        removals: open_removals(view),
+        unscheduled: unscheduled_volumes(view),
+        cluster: cluster_schedules(view, now.wall),
+        recovery: recovery_plan(view),
+        revision: view.state().operations().revision(),
+    }
 }
 
 /// The move that a client asks for again, because it has lost its connection.
 fn open_move<'a>(view: &'a dyn ClusterView, request: &TransferRequest) -> Option<&'a Transfer> {
     let TransferRequest::Move { volume, to, .. } = request else { return None };
+    // The plan of the move reports an unknown node.
     let to = agent_named(view, to).ok()?;
     transfer_of(view, volume).filter(|open| open.purpose == Purpose::Move && open.to.agent_id == to.id())
 }

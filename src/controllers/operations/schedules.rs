@@ -1,4 +1,7 @@
 //! The schedules of backups. A volume can have several, and each removes only archives that it has made itself.
+//!
+//! A command sets a schedule ([`set_schedule`]), or the label of a service *declares* it; commands cannot change the latter.
+//! [`advance_schedules`] begins the backups that are due, and [`expired_backups`] applies the retention.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,17 +15,17 @@ use mesita_api::volume_record::{FIRST_SCHEDULE, Schedule, VolumeRecord};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
-use serde_json::{Value, json};
 
+use super::answers::ScheduleStatus;
 use super::contention::{check_record, idle_group};
 use super::progress::Agenda;
 use super::records::RecordsDraft;
 use super::transfer_plan::{BackupMethod, begin_transfer, checked_store, plan_backup, refused};
-use super::volume_groups::{group_problem, volume_group};
+use super::volume_groups::{Grouping, group_problem, volume_group};
 use crate::replicas::{is_primary, is_up, replica_volumes};
 use crate::{ClusterView, VolumesView};
 
-/// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
+/// Longest time between two checks of a schedule. Its next time is one of the wall clock, which may be set forward.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(15);
 
 /// When the next backup of a schedule is due.
@@ -31,8 +34,9 @@ fn next_backup(schedule: &Schedule) -> Option<Timestamp> {
     Timetable::new(cron, time_zone).ok()?.next_after(schedule.done_until.0)
 }
 
-/// The backups that a schedule no longer keeps. They count for each of their volumes, because later ones may lack some.
-pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<&'a Backup> {
+/// The backups that a schedule no longer keeps. An archive can have several volumes, and later archives may lack some of them,
+/// so the retention applies to each volume by itself.
+pub(super) fn expired_backups<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<&'a Backup> {
     #[cfg(planted)]
     if planted::has(Bug::ExpireAnyBackup) {
         return record
@@ -66,7 +70,7 @@ pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<
 }
 
 /// The number of a schedule, if a command may change it.
-fn undeclared(volume: &str, schedule: &Schedule) -> Result<u32, MarathonError> {
+fn changeable_number(volume: &str, schedule: &Schedule) -> Result<u32, MarathonError> {
     let Some(declared) = &schedule.declared else { return Ok(schedule.number) };
     refused(format!(
         "{} declares the schedule {} of {volume}; change its file, and deploy",
@@ -87,11 +91,11 @@ pub(super) fn set_schedule(
     now: Timestamp,
 ) -> Result<RecordsDraft, MarathonError> {
     check_record(view, volume)?;
-    let problem = group_problem(view, &volume_group(view, volume, false)?)
-        .or_else(|| Timetable::new(&request.cron, &request.time_zone).err());
-    if let Some(problem) = problem {
+    let group = volume_group(view, volume, Grouping::Written)?;
+    if let Some(problem) = group_problem(view, &group) {
         return refused(problem);
     }
+    Timetable::new(&request.cron, &request.time_zone).map_err(MarathonError::BadRequest)?;
     if !(1..=MAX_BACKUPS).contains(&request.keep) {
         return refused(format!("a schedule keeps from 1 to {MAX_BACKUPS} backups"));
     }
@@ -99,7 +103,7 @@ pub(super) fn set_schedule(
     let mut draft = RecordsDraft::new(view.state());
     let record = draft.volume(view.records(), volume);
     let number = match record.schedules.iter().position(|known| known.schedule.is_same(&request)) {
-        Some(at) => undeclared(volume, &record.schedules.remove(at))?,
+        Some(at) => changeable_number(volume, &record.schedules.remove(at))?,
         None => new_schedule_number(view, volume, record)?,
     };
     record.schedules.push(new_schedule(number, request, now));
@@ -151,8 +155,12 @@ pub(super) fn remove_schedule(
 ) -> Result<RecordsDraft, MarathonError> {
     let mut draft = RecordsDraft::new(view.state());
     let schedules = &mut draft.volume(view.records(), volume).schedules;
-    let removed = schedules.extract_if(.., |schedule| number.is_none_or(|number| number == schedule.number));
-    if removed.map(|schedule| undeclared(volume, &schedule)).collect::<Result<Vec<_>, _>>()?.is_empty() {
+    let is_meant = |schedule: &mut Schedule| number.is_none_or(|number| number == schedule.number);
+    let removed: Vec<Schedule> = schedules.extract_if(.., is_meant).collect();
+    for schedule in &removed {
+        changeable_number(volume, schedule)?;
+    }
+    if removed.is_empty() {
         let number = number.map(|number| format!(" {number}")).unwrap_or_default();
         return Err(MarathonError::NotFound(format!(
             "{volume} has no schedule{number}; `mesita volume backups` lists them"
@@ -169,32 +177,38 @@ pub(super) fn all_schedules(
     records.flat_map(|(name, record)| record.schedules.iter().map(move |schedule| (name, record, schedule)))
 }
 
-pub(super) fn shown_schedules(view: &dyn ClusterView) -> Vec<Value> {
-    let shown = |(name, record, schedule): (&String, &VolumeRecord, &Schedule)| {
-        json!({
-            "volume": name, "number": schedule.number, "schedule": schedule.schedule, "next": next_backup(schedule).map(Time),
-            "failure": schedule.failure, "lastSuccess": record.last_success(schedule),
-            "retention": schedule.retention(), "declaredBy": schedule.declared.as_ref().map(|declared| &declared.app),
-        })
-    };
-    all_schedules(view).map(shown).collect()
+pub(super) fn shown_schedules(view: &dyn ClusterView) -> Vec<ScheduleStatus> {
+    let shown = all_schedules(view).map(|(name, record, schedule)| ScheduleStatus {
+        volume: name.clone(),
+        number: schedule.number,
+        schedule: schedule.schedule.clone(),
+        next: next_backup(schedule).map(Time),
+        failure: schedule.failure.clone(),
+        last_success: record.last_success(schedule),
+        retention: schedule.retention(),
+        declared_by: schedule.declared.as_ref().map(|declared| declared.app.clone()),
+    });
+    shown.collect()
 }
 
-/// The volumes of replicas that declare a schedule, with its position. One backup serves all; the first volume is best for it.
+/// The volumes of the replicas that declare the same schedule, each with the index of that schedule in its record. One backup
+/// serves all of them. The first volume is best for it: that of a healthy secondary, if there is one.
 fn replicas_with_schedule<'a>(
     view: &'a dyn ClusterView,
     volume: &str,
     schedule: &Schedule,
 ) -> Vec<(&'a str, usize)> {
+    if schedule.declared.is_none() {
+        return Vec::new();
+    }
     let mut all = replica_volumes(view, volume);
-    all.retain(|_| schedule.declared.is_some());
     all.sort_by_cached_key(|(app, _)| (!is_up(view, app), is_primary(view, app.id())));
     let is_same = |other: &Schedule| other.schedule.is_same(&schedule.schedule);
     let position = |name: &str| view.records().volumes.get(name)?.schedules.iter().position(is_same);
     all.into_iter().filter_map(|(_, name)| Some((name, position(name)?))).collect()
 }
 
-/// Begins the backup that is due the longest. All its times that have passed meanwhile lead to this one.
+/// Begins the backup that is due the longest, or records why it cannot begin. One backup makes up for all missed times.
 pub(super) fn advance_schedules(
     view: &dyn VolumesView,
     agenda: &mut Agenda,
@@ -215,13 +229,14 @@ pub(super) fn advance_schedules(
         if replicas.first().is_some_and(|(best, _)| *best != name) {
             continue;
         }
-        let planned = idle_group(view, &name, false).and_then(|group| {
-            let (store, method) = (Some(&schedule.schedule.store), BackupMethod::of(&schedule));
+        let planned = idle_group(view, &name, Grouping::Written).and_then(|group| {
+            let store = Some(&schedule.schedule.store);
+            let method = BackupMethod::of(&schedule);
             plan_backup(view, group, store, method, Some(schedule.number), now.wall)
         });
         let mut draft = match planned {
             Ok(transfer) => begin_transfer(view, &transfer),
-            // The end of the other transfer wakes the schedule.
+            // Another transfer has the volume. Its end wakes the schedule.
             Err(MarathonError::Exists(_)) => continue,
             Err(refusal) => {
                 schedule.failure = Some(refusal.to_string());
@@ -230,14 +245,14 @@ pub(super) fn advance_schedules(
         };
         for (other, at) in replicas.into_iter().skip(1) {
             let skipped = &mut draft.volume(view.records(), other).schedules[at];
-            (skipped.done_until, skipped.failure) = (Time(now.wall), None);
+            skipped.done_until = Time(now.wall);
+            skipped.failure = None;
         }
         schedule.done_until = Time(now.wall);
         let schedules = &mut draft.volume(view.records(), &name).schedules;
-        schedules
-            .iter_mut()
-            .filter(|one| one.number == schedule.number)
-            .for_each(|one| one.clone_from(&schedule));
+        for one in schedules.iter_mut().filter(|one| one.number == schedule.number) {
+            one.clone_from(&schedule);
+        }
         return Some(draft);
     }
     None

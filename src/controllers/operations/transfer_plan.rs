@@ -1,4 +1,8 @@
 //! Checks the request for a transfer, and makes its record. Whatever can be known is refused here, before a service stops.
+//!
+//! A *transfer* moves, backs up, restores or verifies a group of volumes that belong together, or chooses or removes an old
+//! copy. [`plan_transfer`] makes the record, and [`begin_transfer`] the update that stores it. A *store* keeps the archives
+//! of backups: an S3 bucket, or a directory on a node. `typed` is a name as the user has written it.
 
 use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
 use mesita_api::copies::CopyState;
@@ -7,26 +11,29 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{
     Backup, BackupFile, BackupStore, DUMP_SUFFIX, DumpCommands, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS,
     Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer, TransferRequest, is_file_name,
-    other_volume_problem,
+    other_volume_problem, own_volume,
 };
 use mesita_api::volume_record::Schedule;
 use mesita_base::time::{Timestamp, rough_duration};
 
 use super::backups::{all_backups, find_backup};
 use super::contention::{check_no_slow_upload, idle_group, replaceable_group};
-use super::copies::{copy_problem, is_released_on, loss_advice, snapshot_wait};
+use super::copies::is_released_on;
+use super::copy_advice::loss_advice;
 use super::copy_plan::{old_copy_group, plan_choice, plan_removal};
 use super::declared_backups::backup_obstacle;
-use super::holds::reservation_of;
+use super::holds::{copy_problem, snapshot_wait};
 use super::machines::{agent_named, machine_loads};
 use super::records::RecordsDraft;
 use super::replica_restores::peer_warning;
+use super::reservations::reservation_of;
 use super::transfer_updates::keep_current_copies;
 use super::verification::{check_containers, plan_verification};
 use super::volume_groups::{
-    VolumeGroup, host_path_problem, is_abandoned_volume, narrow_group, other_volumes, place_group,
+    Grouping, VolumeGroup, host_path_problem, is_abandoned_volume, narrow_group, other_volumes, place_group,
     place_group_among,
 };
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::{AgentAvailability, ClusterView, KnownAgent, PlacementView, VolumesView};
 
 /// Number of ended transfers whose records stay.
@@ -69,7 +76,7 @@ pub(super) fn plan_transfer(
         TransferRequest::Backup { volume, store, hooks, copy, pauses } => {
             let group = match copy {
                 Some(copy) => old_copy_group(view, volume, copy)?,
-                None => idle_group(view, volume, false)?,
+                None => idle_group(view, volume, Grouping::Written)?,
             };
             let record = view.records().volume(volume);
             if record.backups.len() >= MAX_BACKUPS {
@@ -77,11 +84,13 @@ pub(super) fn plan_transfer(
                     "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
                 ));
             }
-            let first = record.schedules.first().filter(|_| store.is_none());
-            let obstacle = first
-                .and_then(|first| first.declared.as_ref())
-                .and_then(|declared| backup_obstacle(view, &declared.policy));
-            obstacle.map_or(Ok(()), refused)?;
+            // Without a store of its own, a backup has the settings of the first schedule.
+            let first = if store.is_none() { record.schedules.first() } else { None };
+            if let Some(policy) = first.and_then(Schedule::policy)
+                && let Some(obstacle) = backup_obstacle(view, policy)
+            {
+                return refused(obstacle);
+            }
             let method = match (copy, hooks, pauses) {
                 (Some(_), ..) => BackupMethod::default(),
                 (None, None, false) => first.map(BackupMethod::of).unwrap_or_default(),
@@ -94,7 +103,8 @@ pub(super) fn plan_transfer(
             let group = replaceable_group(view, volume)?;
             let file = archive_to_restore(view, volume, *backup, file.as_ref())?;
             let origin = check_origin(view, &file, std::slice::from_ref(volume), *refuses_other_volume)?;
-            let group = narrow_group(view, group, |one| !only && !file.is_dump() || one.name == *volume);
+            let restores_group = !only && !file.is_dump();
+            let group = narrow_group(view, group, |one| restores_group || one.name == *volume);
             let mut transfer = plan_restore(view, group, file, to.as_deref(), *refuses_other_volume, now)?;
             transfer.warnings.splice(..0, origin);
             transfer.warnings.extend(peer_warning(view, volume));
@@ -121,11 +131,11 @@ fn plan_move(
     leaves_host_paths: bool,
     now: Timestamp,
 ) -> Result<Transfer, MarathonError> {
-    let group = idle_group(view, volume, true)?;
-    let problem = host_path_problem(view, &group.services).filter(|_| !leaves_host_paths);
-    if let Some(problem) =
-        problem.or_else(|| group.volumes.iter().find_map(|one| choice_problem(view, &one.name)))
-    {
+    let group = idle_group(view, volume, Grouping::Mounted)?;
+    if !leaves_host_paths && let Some(problem) = host_path_problem(view, &group.services) {
+        return refused(problem);
+    }
+    if let Some(problem) = group.volumes.iter().find_map(|volume| choice_problem(view, &volume.name)) {
         return refused(problem);
     }
     if group.volumes.iter().any(|volume| is_abandoned_volume(view, volume)) {
@@ -133,7 +143,8 @@ fn plan_move(
             "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
         ));
     }
-    let (from, to) = (readable_machine(view, &group)?, agent_named(view, to)?);
+    let from = readable_machine(view, &group)?;
+    let to = agent_named(view, to)?;
     check_target(view, &group, to)?;
     Ok(new_transfer(view, Purpose::Move, group, from, to.machine(), now))
 }
@@ -176,7 +187,7 @@ pub(super) fn archive_to_restore(
 pub(super) fn known_backup<'a>(view: &'a dyn ClusterView, file: &BackupFile) -> Option<&'a Backup> {
     all_backups(view)
         .into_iter()
-        .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store))
+        .rfind(|backup| backup.file.name == file.name && backup.file.store.is_same(&file.store))
 }
 
 /// Refuses an archive that was made of none of these volumes, or returns a warning about that.
@@ -187,12 +198,14 @@ pub(super) fn check_origin(
     refuses_other_volume: bool,
 ) -> Result<Option<String>, MarathonError> {
     let Some(backup) = known_backup(view, file) else { return Ok(None) };
-    let problems: Option<Vec<String>> =
-        volumes.iter().map(|name| other_volume_problem(name, &backup.volumes)).collect();
-    match problems.and_then(|all| all.into_iter().next()) {
-        Some(problem) if refuses_other_volume => refused(format!("{problem}; {OTHER_VOLUME_REMEDY}")),
-        problem => Ok(problem),
+    if volumes.iter().any(|name| own_volume(name, &backup.volumes).is_some()) {
+        return Ok(None);
     }
+    let problem = volumes.first().and_then(|name| other_volume_problem(name, &backup.volumes));
+    if refuses_other_volume && let Some(problem) = &problem {
+        return refused(format!("{problem}; {OTHER_VOLUME_REMEDY}"));
+    }
+    Ok(problem)
 }
 
 pub(super) fn plan_restore(
@@ -203,12 +216,15 @@ pub(super) fn plan_restore(
     refuses_other_volume: bool,
     now: Timestamp,
 ) -> Result<Transfer, MarathonError> {
-    let (to, mut warnings) = (replacement_target(view, &group, to)?, Vec::new());
+    let to = replacement_target(view, &group, to)?;
+    let mut warnings = Vec::new();
     if let Some(backup) = known_backup(view, &file) {
         let is_lost = group.machine.as_ref().is_some_and(|from| !view.is_reachable(&from.agent_id));
-        let (number, age) = (backup.number, rough_duration(now.since(backup.time.0)));
-        warnings
-            .extend(is_lost.then(|| format!("the backup {number} is {age} old, and lacks all later writes")));
+        let number = backup.number;
+        let age = rough_duration(now.since(backup.time.0));
+        if is_lost {
+            warnings.push(format!("the backup {number} is {age} old, and lacks all later writes"));
+        }
     }
     if file.is_dump() && group.services.is_empty() {
         warnings.push(
@@ -217,6 +233,7 @@ pub(super) fn plan_restore(
         );
     }
     let store = match file.store {
+        // A client uploads its file to the machine that gets the data.
         BackupStore::Node { node, directory, .. } if node.is_empty() => {
             BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
         }
@@ -242,7 +259,8 @@ pub(super) fn new_replacement(
     now: Timestamp,
 ) -> Transfer {
     let from = group.machine.clone().unwrap_or_else(|| to.clone());
-    let (is_source_lost, mut warnings) = (!view.is_reachable(&from.agent_id), Vec::new());
+    let is_source_lost = !view.is_reachable(&from.agent_id);
+    let mut warnings = Vec::new();
     if is_source_lost {
         warnings.push(format!(
             "{} does not answer. If it is only cut off, its services still take writes, which stay in a diverged copy there",
@@ -252,12 +270,12 @@ pub(super) fn new_replacement(
     warnings.extend(snapshot_waits(view, &group));
     for id in &group.services {
         let left = other_volumes(view, id, &group.volumes).find(|(_, machine)| machine.host != to.host);
-        warnings.extend(left.map(|(name, machine)| {
-            format!(
+        if let Some((name, machine)) = left {
+            warnings.push(format!(
                 "{id} also needs {name}, which is on {}; it starts when that volume is on {}, too",
                 machine.name, to.name
-            )
-        }));
+            ));
+        }
     }
     Transfer { warnings, is_source_lost, ..new_transfer(view, purpose, group, from, to, now) }
 }
@@ -287,16 +305,6 @@ pub(super) fn plan_backup(
         BackupStore::Node { node: machine.name.clone(), agent_id: machine.agent_id.clone(), directory: None };
     let store = usable_store(view, store.unwrap_or(&own))?;
     check_no_slow_upload(view, volume, &store)?;
-    let plain = volume
-        .chars()
-        .take(MAX_NAME_CHARACTERS)
-        .map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' });
-    let time: String = now
-        .rfc3339_millis()
-        .chars()
-        .take_while(|letter| *letter != '.')
-        .filter(char::is_ascii_alphanumeric)
-        .collect();
     // Clients fetch their files from the node of the volume, and expect plain ones.
     let is_encrypted = view.state().secrets().get(RECIPIENTS_SECRET).is_some()
         && (schedule.is_some() || dump.is_some() || !store.is_same(&own));
@@ -305,11 +313,8 @@ pub(super) fn plan_backup(
     }
     let suffix = if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
     let kind = if dump.is_some() { DUMP_SUFFIX } else { "" };
-    let name = format!(
-        "{}-{time}Z-{}{kind}.tar{suffix}",
-        plain.collect::<String>(),
-        view.records().next_transfer_number()
-    );
+    let stem = archive_stem(volume, view.records().next_transfer_number(), now);
+    let name = format!("{stem}{kind}.tar{suffix}");
     let purpose = Purpose::Backup {
         file: BackupFile { store, name },
         hooks,
@@ -353,15 +358,22 @@ pub(super) fn new_transfer(
 
 /// The update that begins a transfer, and forgets the oldest ones.
 pub(super) fn begin_transfer(view: &dyn ClusterView, transfer: &Transfer) -> RecordsDraft {
-    let (mut draft, records) = (RecordsDraft::new(view.state()), view.records());
+    let mut draft = RecordsDraft::new(view.state());
+    let records = view.records();
     draft.put_transfer(transfer);
+    // Only the choice of the current copy is done from the start.
     if transfer.phase == Phase::Done {
         keep_current_copies(view, transfer, &mut draft);
     }
     let awaited = records.migration.as_ref().and_then(|migration| migration.transfer);
-    let ended =
-        records.transfers.values().rev().filter(|one| !one.phase.is_open() && Some(one.number) != awaited);
-    ended.skip(MAX_ENDED_TRANSFERS).for_each(|one| draft.remove_transfer(one.number));
+    let ended = records
+        .transfers
+        .values()
+        .rev()
+        .filter(|transfer| !transfer.phase.is_open() && Some(transfer.number) != awaited);
+    for one in ended.skip(MAX_ENDED_TRANSFERS) {
+        draft.remove_transfer(one.number);
+    }
     draft
 }
 
@@ -388,12 +400,13 @@ fn check_target(
     group: &VolumeGroup,
     agent: &KnownAgent,
 ) -> Result<(), MarathonError> {
-    let (name, to) = (group.volumes.first().map_or("", |volume| &volume.name), agent.machine());
-    let has_engine_volume = group.volumes.iter().any(|volume| volume.role.is_none());
+    let name = group.volumes.first().map_or("", |volume| &volume.name);
+    let to = agent.machine();
+    let has_engine_volume = group.volumes.iter().any(|volume| volume.kind() == VolumeKind::Docker);
     if group
         .machine
         .as_ref()
-        .is_some_and(|from| from.agent_id == to.agent_id || has_engine_volume && from.host == to.host)
+        .is_some_and(|from| from.agent_id == to.agent_id || (has_engine_volume && from.host == to.host))
     {
         return refused(format!("{name} is on {} already", to.name));
     }
@@ -414,35 +427,35 @@ fn check_target(
         .or_else(|problem| refused(format!("{name} cannot go to {}, because {problem}", to.name)))
 }
 
-/// The machine on which a group gets other data.
+/// The machine on which a group gets other data: the one that the user names, else its own, else one with room.
 pub(super) fn replacement_target(
     view: &dyn PlacementView,
     group: &VolumeGroup,
     typed: Option<&str>,
 ) -> Result<Machine, MarathonError> {
-    let home = group.machine.as_ref().filter(|machine| view.is_reachable(&machine.agent_id));
+    let location = group.machine.as_ref().filter(|machine| view.is_reachable(&machine.agent_id));
     // An earlier restore may have brought another volume of these services to a new machine.
     let mut others = group.services.iter().flat_map(|id| other_volumes(view, id, &group.volumes));
-    let joined = others.find(|(_, machine)| home.is_none() && view.is_reachable(&machine.agent_id));
-    let agent = match (typed.or_else(|| joined.as_ref().map(|(_, machine)| machine.agent_id.as_str())), home)
-    {
-        (None, Some(home)) => return Ok(home.clone()),
-        (Some(typed), _) => agent_named(view, typed)?,
-        (None, None) => {
-            let agents: Vec<&KnownAgent> = view.nodes().active().collect();
-            match place_group_among(view, group, &agents, &mut machine_loads(view)) {
-                Ok(machine) => agent_named(view, &machine.agent_id)?,
-                Err(problem) => return refused(format!("no node can take the data: {problem}")),
-            }
+    let agent = if let Some(typed) = typed {
+        agent_named(view, typed)?
+    } else if let Some(location) = location {
+        return Ok(location.clone());
+    } else if let Some((_, machine)) = others.find(|(_, machine)| view.is_reachable(&machine.agent_id)) {
+        agent_named(view, &machine.agent_id)?
+    } else {
+        let agents: Vec<&KnownAgent> = view.nodes().active().collect();
+        match place_group_among(view, group, &agents, &mut machine_loads(view)) {
+            Ok(machine) => agent_named(view, &machine.agent_id)?,
+            Err(problem) => return refused(format!("no node can take the data: {problem}")),
         }
     };
-    if home.is_none_or(|home| home.agent_id != agent.id()) {
+    if location.is_none_or(|location| location.agent_id != agent.id()) {
         check_target(view, group, agent)?;
         let reserved = group.volumes.iter().filter_map(|volume| reservation_of(view, &volume.name));
         let mut all = reserved
             .flat_map(|reservation| &reservation.local_volumes.volumes)
-            .map(|one| &one.persistence_id);
-        if let Some(left) = all.find(|name| group.volumes.iter().all(|volume| volume.name != **name)) {
+            .map(|volume| &volume.persistence_id);
+        if let Some(left) = all.find(|name| !group.has_volume(name)) {
             return refused(format!(
                 "{left} would stay behind, and the persistent volumes of an instance cannot part"
             ));
@@ -456,12 +469,16 @@ pub(super) fn checked_store(
     view: &dyn ClusterView,
     store: &BackupStore,
 ) -> Result<BackupStore, MarathonError> {
-    store.problem().map_or(Ok(()), refused)?;
+    if let Some(problem) = store.problem() {
+        return refused(problem);
+    }
     match store {
         BackupStore::Node { node, agent_id, directory } => {
-            let recorded = view.nodes().get(agent_id).filter(|agent| agent.is_reachable);
-            let Machine { name, agent_id, .. } =
-                recorded.map_or_else(|| agent_named(view, node), Ok)?.machine();
+            let agent = match view.nodes().get(agent_id) {
+                Some(agent) if agent.is_reachable => agent,
+                _ => agent_named(view, node)?,
+            };
+            let Machine { name, agent_id, .. } = agent.machine();
             Ok(BackupStore::Node { node: name, agent_id, directory: directory.clone() })
         }
         BackupStore::S3(bucket) if view.state().secrets().get(&bucket.secret).is_none() => refused(format!(
@@ -472,6 +489,7 @@ pub(super) fn checked_store(
     }
 }
 
+/// Like [`checked_store`], but also refuses a store whose node is down.
 pub(super) fn usable_store(
     view: &dyn ClusterView,
     store: &BackupStore,
@@ -482,4 +500,14 @@ pub(super) fn usable_store(
         }
         store => Ok(store),
     }
+}
+
+/// The name of an archive without its suffixes, such as `data-20270102T120000Z-7`.
+fn archive_stem(volume: &str, number: u64, now: Timestamp) -> String {
+    let plain = |letter: char| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' };
+    let volume: String = volume.chars().take(MAX_NAME_CHARACTERS).map(plain).collect();
+    let time = now.rfc3339_millis();
+    let whole_seconds = time.chars().take_while(|letter| *letter != '.');
+    let time: String = whole_seconds.filter(char::is_ascii_alphanumeric).collect();
+    format!("{volume}-{time}Z-{number}")
 }

@@ -1,4 +1,12 @@
 //! The updates of the registry that take a transfer to its next phase, back to its first one, or to its end.
+//!
+//! A move, a restore and the choice of a copy go `Copying` → `Finishing` → `Starting`, and a backup `Copying` → `Finishing`
+//! → `Storing`. The services are stopped only in `Finishing`. The update that ends this phase also makes the new copy the
+//! current one.
+//!
+//! - A *stamp* identifies a copy: an id, a generation that rises with each new copy, and the identity of the volume.
+//! - The *epoch* of an attempt is a fencing token. The `fence` of a volume is the epoch of its last attempt that has failed.
+//! - A *survey* is a node's report of the copies that it has.
 
 use mesita_api::copies::{CopyState, KnownCopy, Stamp, copy_id};
 use mesita_api::jobs::Time;
@@ -9,14 +17,15 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{Reservation, VolumeLocation, ids};
 
-use super::backups::{deletion, note_backup, retain_backups};
+use super::backups::{deletion_order, note_backup, retain_backups};
 use super::copies::{break_history, current_copy, is_same_place};
 use super::dump_proofs::note_loaded_dump;
-use super::holds::{left_reservations, reservation_of, reservations_with};
 use super::records::RecordsDraft;
 use super::replica_restores::joint_transfers;
+use super::reservations::{left_reservations, reservation_of, reservations_with};
 use super::transfer_orders::{hook_task, order, with_sources};
 use super::verification::note_verification;
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::{ClusterView, VolumesView};
 
 /// The update after the last step of a phase.
@@ -35,27 +44,35 @@ pub(super) fn next_phase(
                 && !transfer.backs_up_old_copy()
                 && (hooks.is_none() || hook_task(view, &transfer).is_none());
             transfer.volumes = with_sources(view, &transfer);
-            (transfer.phase, transfer.stopped) = (Phase::Finishing, stops.then_some(Time(now)));
+            transfer.phase = Phase::Finishing;
+            transfer.stopped = if stops { Some(Time(now)) } else { None };
         }
         (Purpose::Backup { .. }, Phase::Finishing) => {
-            (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
+            transfer.phase = Phase::Storing;
+            transfer.released = Some(Time(now));
         }
         (Purpose::Backup { .. } | Purpose::Verify { .. }, _) => {
             return end_single_transfer(view, transfer, Phase::Done, None, draft, now);
         }
         (Purpose::RemoveCopy, _) => {
             end_single_transfer(view, transfer.clone(), Phase::Done, None, draft, now);
-            transfer.volumes.iter().for_each(|volume| forget_copy(view, volume, &transfer.to, draft));
+            for volume in &transfer.volumes {
+                forget_copy(view, volume, &transfer.to, draft);
+            }
             return;
         }
         (_, Phase::Copying) => {
             assign_stamps(view, &mut transfer, draft, rng);
-            (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
+            transfer.phase = Phase::Finishing;
+            transfer.stopped = Some(Time(now));
         }
         _ => {
-            transfer.volumes.iter().for_each(|volume| switch_copy(view, &transfer, volume, draft, now));
+            for volume in &transfer.volumes {
+                switch_copy(view, &transfer, volume, draft, now);
+            }
             relocate(view, &transfer, draft, rng);
-            (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
+            transfer.phase = Phase::Starting;
+            transfer.released = Some(Time(now));
         }
     }
     draft.put_transfer(&transfer);
@@ -63,7 +80,8 @@ pub(super) fn next_phase(
 
 /// Chooses the stamps of the copies that a transfer mounts. All its attempts use the same ones.
 fn assign_stamps(view: &dyn ClusterView, transfer: &mut Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
-    let (id, records) = (copy_id(rng.bits()), view.records());
+    let id = copy_id(rng.bits());
+    let records = view.records();
     transfer.volumes = with_sources(view, transfer);
     for volume in &mut transfer.volumes {
         let record = draft.volume(records, &volume.name);
@@ -74,7 +92,7 @@ fn assign_stamps(view: &dyn ClusterView, transfer: &mut Transfer, draft: &mut Re
                 generation: record.next_generation(),
                 id: id.clone(),
             });
-        } else if volume.role.is_none()
+        } else if volume.kind() == VolumeKind::Docker
             && transfer.from.host != transfer.to.host
             && record.copies.iter().all(|copy| copy.machine.host != transfer.to.host)
         {
@@ -92,23 +110,26 @@ fn switch_copy(
     draft: &mut RecordsDraft,
     now: Timestamp,
 ) {
-    let (former, role) = (current_copy(view, &volume.name), volume.role.as_ref());
-    let identities = former.as_ref().and_then(|former| former.stamp.as_ref()).zip(volume.stamp.as_ref());
-    if identities.is_some_and(|(old, new)| old.identity != new.identity) {
+    let former = current_copy(view, &volume.name);
+    let former_stamp = former.as_ref().and_then(|former| former.stamp.as_ref());
+    if let (Some(old), Some(new)) = (former_stamp, &volume.stamp)
+        && old.identity != new.identity
+    {
         retain_backups(view, &volume.name, draft);
     }
     let record = draft.volume(view.records(), &volume.name);
-    // The node sets a copy without a stamp aside, and its next survey finds that.
+    // A chosen copy is no old one any more. And the target renames a copy without a stamp, which its next survey lists anew.
     let is_gone = |copy: &KnownCopy| match &copy.stamp {
         Some(stamp) => transfer.purpose == Purpose::UseCopy && volume.source.as_ref() == Some(stamp),
-        None => is_same_place(&copy.machine, &transfer.to, role),
+        None => is_same_place(&copy.machine, &transfer.to, volume.kind()),
     };
     let state = match transfer.purpose {
         Purpose::Move => CopyState::Moved,
         _ if transfer.is_source_lost => CopyState::Diverged,
         _ => CopyState::Replaced,
     };
-    // See `VolumeRecord::diverged_copies`.
+    // A machine that has never answered a restored cluster is probably gone for good. Its copy gets no time, which keeps
+    // `VolumeRecord::diverged_copies` from warning of it.
     let is_of_lost_cluster =
         transfer.is_source_lost && former.as_ref().is_some_and(|former| record.awaits(&former.machine));
     if transfer.replaces_data() {
@@ -117,14 +138,16 @@ fn switch_copy(
     }
     let since = Some(Time(now));
     // Without records of copies, the reservation that a persistent volume leaves stands for its old copy.
-    let former = former.filter(|_| view.has_copy_records() || role.is_none());
-    if let Some(former) = former {
+    if let Some(former) = former
+        && (view.has_copy_records() || volume.kind() == VolumeKind::Docker)
+    {
         let since = if is_of_lost_cluster { None } else { since };
         record.copies.push(KnownCopy { state, since, replaced_in: Some(transfer.epoch), ..former });
     }
     record.copies.retain(|copy| !is_gone(copy));
     if view.has_copy_records() {
-        let (machine, stamp) = (transfer.to.clone(), volume.stamp.clone());
+        let machine = transfer.to.clone();
+        let stamp = volume.stamp.clone();
         record.current =
             Some(KnownCopy { machine, stamp, since, state: CopyState::Current, ..KnownCopy::default() });
         record.role.clone_from(&volume.role);
@@ -136,17 +159,19 @@ pub(super) fn keep_current_copies(view: &dyn ClusterView, transfer: &Transfer, d
     for volume in &transfer.volumes {
         let record = draft.volume(view.records(), &volume.name);
         let open = record.copies.iter_mut().filter(|copy| copy.state.is_undecided());
-        open.for_each(|copy| copy.state = CopyState::Replaced);
+        for copy in open {
+            copy.state = CopyState::Replaced;
+        }
         record.awaited.clear();
     }
 }
 
 /// Forgets a copy that was removed. The last one of a persistent volume on its agent takes the reservation along.
 fn forget_copy(view: &dyn ClusterView, volume: &Volume, machine: &Machine, draft: &mut RecordsDraft) {
-    let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
+    let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.kind());
     let record = draft.volume(view.records(), &volume.name);
     record.copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
-    if volume.role.is_none() && view.nodes().has_left(machine) {
+    if volume.kind() == VolumeKind::Docker && view.nodes().has_left(machine) {
         record.forgotten.extend(volume.source.as_ref().map(|stamp| stamp.id.clone()));
     }
     if !record.copies.iter().any(is_there) {
@@ -158,9 +183,10 @@ fn forget_copy(view: &dyn ClusterView, volume: &Volume, machine: &Machine, draft
 
 /// Records that an attempt has stopped the services in vain. The next launch undoes what its node has done meanwhile.
 fn record_fence(view: &dyn ClusterView, transfer: &Transfer, draft: &mut RecordsDraft) {
-    for volume in
-        transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && transfer.phase == Phase::Finishing)
-    {
+    if transfer.phase != Phase::Finishing {
+        return;
+    }
+    for volume in transfer.volumes.iter().filter(|volume| volume.stamp.is_some()) {
         draft.volume(view.records(), &volume.name).fence = transfer.epoch;
     }
 }
@@ -178,7 +204,9 @@ fn note_leftover_copies(
     if !sends || transfer.phase == Phase::Starting || transfer.from.host == transfer.to.host {
         return;
     }
-    for volume in transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && volume.role.is_none()) {
+    for volume in
+        transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && volume.kind() == VolumeKind::Docker)
+    {
         draft.volume(view.records(), &volume.name).copies.push(KnownCopy {
             machine: transfer.to.clone(),
             stamp: volume.stamp.clone(),
@@ -206,13 +234,15 @@ fn relocate(view: &dyn VolumesView, transfer: &Transfer, draft: &mut RecordsDraf
             });
             continue;
         };
+        // Several volumes can share one reservation.
         if draft.update.reservations.iter().any(|one| one.instance_id == old.instance_id) {
             continue;
         }
-        let earlier =
-            reservations_with(view, &name).find(|one| one.agent_id == agent_id && !one.is_released).cloned();
-        let new = earlier.map_or_else(
-            || Reservation {
+        let earlier = reservations_with(view, &name)
+            .find(|reservation| reservation.agent_id == agent_id && !reservation.is_released)
+            .cloned();
+        let new = match earlier {
+            None => Reservation {
                 instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), rng.uuid()),
                 host: host.clone(),
                 agent_id: agent_id.clone(),
@@ -220,12 +250,17 @@ fn relocate(view: &dyn VolumesView, transfer: &Transfer, draft: &mut RecordsDraf
                 needs_resources: Some(true),
                 ..Reservation::clone(&old)
             },
-            |earlier| Reservation::clone(&earlier),
-        );
+            Some(earlier) => Reservation::clone(&earlier),
+        };
         draft.update.reservations.push(Reservation { is_abandoned: true, ..Reservation::clone(&old) });
         // The instance that has just ended returns to the reservation that was left last.
-        let last =
-            view.state().reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
+        let last = view
+            .state()
+            .reservations()
+            .of_app(&old.app_id)
+            .map(|reservation| reservation.left_order)
+            .max()
+            .unwrap_or(0);
         let is_wanted = view.awaited_reservations(&old.app_id).contains(&old) || view.is_in_use(&old);
         let left_order = if is_wanted { last + 1 } else { old.left_order };
         draft.update.reservations.push(Reservation { is_abandoned: false, has_run: true, left_order, ..new });
@@ -234,7 +269,8 @@ fn relocate(view: &dyn VolumesView, transfer: &Transfer, draft: &mut RecordsDraf
 
 /// The update that lets the services start on their old data, and begins another attempt.
 pub(super) fn restart_transfer(view: &dyn ClusterView, transfer: &Transfer, now: Timestamp) -> RecordsDraft {
-    let (epoch, interruptions) = (view.records().next_epoch(now), transfer.interruptions + 1);
+    let epoch = view.records().next_epoch(now);
+    let interruptions = transfer.interruptions + 1;
     let mut draft = RecordsDraft::new(view.state());
     record_fence(view, transfer, &mut draft);
     draft.put_transfer(&Transfer {
@@ -247,7 +283,7 @@ pub(super) fn restart_transfer(view: &dyn ClusterView, transfer: &Transfer, now:
     draft
 }
 
-/// The update that ends a transfer and those that are joint with it.
+/// The update that ends a transfer and, in the restore of all replicas of a service, the transfers of the others.
 pub(super) fn end_transfer(
     view: &dyn ClusterView,
     transfer: &Transfer,
@@ -282,29 +318,34 @@ pub(super) fn end_single_transfer(
 ) {
     record_fence(view, &transfer, draft);
     note_leftover_copies(view, &transfer, draft, now);
-    transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
-    let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
-    (transfer.problem, transfer.ended) = (problem, Some(Time(now)));
-    let unneeded = match &transfer.purpose {
-        Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
-        Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
-        Purpose::Verify { backup, .. } => {
-            match (phase, &transfer.problem) {
-                // The cluster has cancelled it, which says nothing about the backup.
-                (Phase::Cancelled, Some(_)) => {}
-                (Phase::Cancelled, None) => {
-                    note_verification(view, *backup, Some("it was cancelled".to_owned()), draft, now)
-                }
-                (_, problem) => note_verification(view, *backup, problem.clone(), draft, now),
+    if transfer.stopped.is_some() && transfer.released.is_none() {
+        transfer.released = Some(Time(now));
+    }
+    let was_storing = transfer.phase == Phase::Storing;
+    transfer.phase = phase;
+    transfer.problem = problem;
+    transfer.ended = Some(Time(now));
+    if let Purpose::Verify { backup, .. } = transfer.purpose {
+        match (phase, &transfer.problem) {
+            // The cluster has cancelled it, which says nothing about the backup.
+            (Phase::Cancelled, Some(_)) => {}
+            (Phase::Cancelled, None) => {
+                note_verification(view, backup, Some("it was cancelled".to_owned()), draft, now)
             }
-            None
+            (_, problem) => note_verification(view, backup, problem.clone(), draft, now),
         }
-        Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
-    };
+    }
     if transfer.purpose != Purpose::RemoveCopy {
         draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), None, now);
     }
-    unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
+    let unneeded_archive = match &transfer.purpose {
+        Purpose::Backup { file, .. } if was_storing && phase != Phase::Done => Some(file),
+        Purpose::Restore { file, .. } if file.name.starts_with(UPLOAD_PREFIX) => Some(file),
+        _ => None,
+    };
+    if let Some(file) = unneeded_archive {
+        draft.add_cleanup(deletion_order(file), None, now);
+    }
     note_backup(view, &transfer, draft, now);
     note_loaded_dump(view, &transfer, draft);
     if view.records().loads.contains_key(&transfer.number) {

@@ -7,34 +7,37 @@
 //! | `Storing` | | write the archive | | |
 //! | `Starting` | the services start | | the services start | the services start |
 //!
-//! `Copying` begins with a survey of the machines. Each phase can be repeated from its first step. If `Finishing` is
-//! interrupted, the services start again on the old data, and another attempt begins with a new epoch.
+//! The leader repeats the *order* for each step until the node is done with it. `Copying` begins with a *survey*, in which
+//! both machines report their copies. Each phase can be repeated from its first step. If `Finishing` is interrupted, the
+//! services start again on the old data, and another attempt begins with a new *epoch*, by which nodes refuse the orders of
+//! earlier attempts.
+//!
+//! *Joint* transfers restore all replicas of a service, and change their phases together.
 
 use std::time::Duration;
 
 use mesita_api::transfers::{
-    OTHER_VOLUME_REMEDY, OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume,
+    OTHER_VOLUME_REMEDY, OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume, own_volume,
 };
 use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
-#[cfg(planted)]
-use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
-use mesita_definitions::ids;
 
 use super::contention::{has_lost_its_services, is_slow_upload, mark_slow_upload};
-use super::copies::copy_problem;
 use super::dumps::{awaited_by_dump, dump_tasks, is_dumping, stopped_dump_service};
-use super::holds::{instances_using, reservation_of};
+use super::holds::instances_using;
 use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
 use super::replica_restores::{joint_transfers, missing_primary};
+use super::reservations::reservation_of;
 use super::surveys::Surveys;
 use super::transfer_orders::phase_orders;
-use super::transfer_plan::{backup_source_problem, choice_problem};
+use super::transfer_plan::{backup_source_problem, choice_problem, known_backup};
 use super::transfer_updates::{end_transfer, next_phase, restart_transfer};
-use super::volume_groups::{is_abandoned_volume, other_volumes, uses_any};
+use super::transfer_waits::{blocking_task, unstarted_service};
+use super::volume_groups::is_abandoned_volume;
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::replicas::transfer_wait;
-use crate::{AppsView, ClusterView, Command, Context, InstanceView, VolumesView};
+use crate::{AppsView, ClusterView, Command, Context, VolumesView};
 
 /// Time from a failed order until the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -69,23 +72,27 @@ pub(super) struct TransferWork {
     phase: Phase,
     /// Number of steps that are done.
     done: usize,
-    /// The order that has no answer yet.
-    pub(super) round: Option<u64>,
+    /// The number of the order that has no answer yet.
+    pub(super) open_order: Option<u64>,
     retry_at: Option<Mono>,
+    /// When the work last made progress. The timeouts count from then.
     advanced_at: Mono,
     progress: Option<Progress>,
     /// Why the last order has failed, until the next one makes progress.
     failure: Option<TransferError>,
+    /// Number of orders that have made progress and then failed.
     broken_attempts: u32,
     /// For each run of the services in which a dump has begun, the ids of their tasks.
     dumped_runs: Vec<Vec<String>>,
     bytes: Option<u64>,
+    /// The node has found that the archive of a restore was made of another volume.
     is_of_other_volume: bool,
-    /// The last round before the surveys for which the work waits.
+    /// The number of the last order before the surveys for which the work waits.
     awaits_surveys: Option<u64>,
     /// Whether the old machine still had instances at this check.
     has_leftovers: bool,
-    awaits_user_since: Option<Mono>,
+    /// Since when the work waits for tasks that use the volumes.
+    blocked_since: Option<Mono>,
     /// Whether the last check has found nothing left to do in this phase.
     is_complete: bool,
 }
@@ -104,12 +111,13 @@ impl TransferWork {
             surveys.request(&transfer.from.agent_id);
             surveys.request(&transfer.to.agent_id);
         }
-        let (epoch, phase) = (transfer.epoch, transfer.phase);
+        let epoch = transfer.epoch;
+        let phase = transfer.phase;
         Self {
             epoch,
             phase,
             done: 0,
-            round: None,
+            open_order: None,
             retry_at: None,
             advanced_at: context.now.mono,
             progress: None,
@@ -118,9 +126,9 @@ impl TransferWork {
             dumped_runs: Vec::new(),
             bytes: None,
             is_of_other_volume: false,
-            awaits_surveys: needs_surveys.then_some(agenda.round),
+            awaits_surveys: if needs_surveys { Some(agenda.last_order) } else { None },
             has_leftovers: false,
-            awaits_user_since: None,
+            blocked_since: None,
             is_complete: false,
         }
     }
@@ -130,22 +138,33 @@ impl TransferWork {
     }
 
     pub(super) fn on_answer(&mut self, state: OrderState, now: Mono) {
-        self.round = None;
+        self.open_order = None;
         match state {
-            OrderState::Working(progress)
-                if self.progress.as_ref() == Some(&progress) || progress == Progress::default() => {}
+            // A transfer orders no survey. Such an answer is no progress, so the transfer stalls and says so.
             OrderState::Surveyed(_) => {}
             OrderState::Working(progress) => {
-                (self.progress, self.failure, self.advanced_at) = (Some(progress), None, now)
+                let has_advanced =
+                    progress != Progress::default() && self.progress.as_ref() != Some(&progress);
+                if has_advanced {
+                    self.progress = Some(progress);
+                    self.failure = None;
+                    self.advanced_at = now;
+                }
             }
             OrderState::Done(size) => {
-                (self.done, self.bytes) = (self.done + 1, Some(size.bytes));
+                self.done += 1;
+                self.bytes = Some(size.bytes);
                 self.is_of_other_volume |= size.is_of_other_volume;
-                (self.progress, self.failure, self.advanced_at) = (None, None, now);
+                self.progress = None;
+                self.failure = None;
+                self.advanced_at = now;
             }
             OrderState::Failed(error) => {
-                self.broken_attempts += u32::from(self.progress.take().is_some());
-                (self.failure, self.retry_at) = (Some(error), Some(now.after(RETRY_DELAY)));
+                if self.progress.take().is_some() {
+                    self.broken_attempts += 1;
+                }
+                self.failure = Some(error);
+                self.retry_at = Some(now.after(RETRY_DELAY));
             }
         }
     }
@@ -186,22 +205,43 @@ impl TransferWork {
             let problem = start_problem(view, transfer);
             self.is_complete = problem.is_none();
             let is_late = now.mono.since(self.advanced_at) >= START_TIMEOUT && !self.has_leftovers;
-            let problem = problem.filter(|_| is_late)?;
-            return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
+            if is_late && let Some(problem) = problem {
+                return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
+            }
+            return None;
         }
         if let Some(draft) = abort_if_stuck(view, transfer, self, now) {
             return Some(draft);
         }
-        if let Some(round) = self.awaits_surveys {
-            let surveyed = surveys.is_surveyed(view, transfer, round);
+        self.advance_step(view, context, agenda, surveys, transfer)
+    }
+
+    /// Waits for the surveys and the services, and then works on the present step. Returns an update if a wait takes too long.
+    fn advance_step(
+        &mut self,
+        view: &dyn VolumesView,
+        context: &mut Context,
+        agenda: &mut Agenda,
+        surveys: &Surveys,
+        transfer: &Transfer,
+    ) -> Option<RecordsDraft> {
+        let now = context.now;
+        if let Some(order_number) = self.awaits_surveys {
+            let surveyed = surveys.is_surveyed(view, transfer, order_number);
             self.failure = surveyed.clone().err();
-            self.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
+            if surveyed != Ok(true) {
+                return None;
+            }
+            self.awaits_surveys = None;
         }
         let mut orders = phase_orders(view, transfer);
         if let Some((limit, problem)) = wait_for_services(view, transfer, self.done >= orders.len()) {
             self.advanced_at = now.mono;
-            let is_late = now.mono.since(*self.awaits_user_since.get_or_insert(now.mono)) >= limit;
-            return is_late.then(|| end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
+            let since = *self.blocked_since.get_or_insert(now.mono);
+            if now.mono.since(since) < limit {
+                return None;
+            }
+            return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
         }
         if self.done >= orders.len() {
             // The wait for a joint transfer is no stall.
@@ -235,14 +275,17 @@ impl TransferWork {
 
     /// Gives the order of the present step, unless it awaits its answer or its next attempt.
     fn give_order(&mut self, context: &mut Context, agenda: &mut Agenda, order: VolumeOrder) {
-        self.retry_at.take_if(|at| *at <= context.now.mono);
-        match self.retry_at {
-            Some(at) => agenda.wake_at(at),
-            None if self.round.is_none() => {
-                let round = *self.round.insert(agenda.next_round());
-                context.commands.push(Command::OrderVolumes(round, Box::new(order)));
-            }
-            None => {}
+        if let Some(at) = self.retry_at
+            && at > context.now.mono
+        {
+            agenda.wake_at(at);
+            return;
+        }
+        self.retry_at = None;
+        if self.open_order.is_none() {
+            let order_number = agenda.next_order_number();
+            self.open_order = Some(order_number);
+            context.commands.push(Command::OrderVolumes(order_number, Box::new(order)));
         }
     }
 }
@@ -263,7 +306,8 @@ impl Operations {
     ) -> Option<RecordsDraft> {
         let now = context.now.wall;
         let all = joint_transfers(view, transfer);
-        let complete_work = |one: &&Transfer| self.transfers.get(&one.number).filter(|work| work.is_complete);
+        let complete_work =
+            |transfer: &&Transfer| self.transfers.get(&transfer.number).filter(|work| work.is_complete);
         let works: Vec<&TransferWork> = all.iter().map(complete_work).collect::<Option<_>>()?;
         if all.last()?.number != transfer.number {
             return None;
@@ -282,13 +326,18 @@ impl Operations {
             let problem = format!("{origin}; {OTHER_VOLUME_REMEDY}");
             return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now));
         }
+        if has_planned_origin_warning(view, &all) {
+            origin = None;
+        }
         let mut draft = RecordsDraft::new(view.state());
         for (one, work) in all.into_iter().zip(works) {
             let mut next = one.clone();
             next.bytes = work.bytes.filter(|bytes| *bytes > 0).or(one.bytes);
-            let origin = origin.take();
-            if !one.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING)) {
-                next.warnings.extend(origin);
+            // Only the first transfer gets the warning, and only in its first attempt.
+            if let Some(origin) = origin.take()
+                && !next.warnings.contains(&origin)
+            {
+                next.warnings.push(origin);
             }
             next_phase(view, next, &mut draft, &mut context.rng, now);
         }
@@ -314,17 +363,30 @@ impl Operations {
         let is_late =
             transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
         let is_stalled = now.since(work.advanced_at) >= SLOW_STORE_DELAY;
-        let late = match unstarted_service(view, transfer) {
-            _ if is_slow_upload(transfer) && is_stalled => transfer.problem.clone(),
-            _ if !is_late => None,
-            Some(id) => view.reasons(id, now).pop(),
-            None => missing_primary(view, transfer),
+        let delay = if is_slow_upload(transfer) && is_stalled {
+            transfer.problem.clone()
+        } else if is_late {
+            match unstarted_service(view, transfer) {
+                Some(id) => view.reasons(id, now).pop(),
+                None => missing_primary(view, transfer),
+            }
+        } else if transfer.phase == Phase::Copying {
+            transfer_wait(view, transfer)
+        } else {
+            None
         };
-        let problem = unreachable_machine_problem(view, transfer).or_else(|| work.failure_reason()).or(late);
-        let problem =
-            problem.or_else(|| transfer_wait(view, transfer).filter(|_| transfer.phase == Phase::Copying));
+        let problem = unreachable_machine_problem(view, transfer).or_else(|| work.failure_reason()).or(delay);
         Transfer { progress, problem, ..transfer.clone() }
     }
+}
+
+/// Whether the record of the backup already shows that these restores get the data of another volume. Their plan has warned then.
+fn has_planned_origin_warning(view: &dyn ClusterView, transfers: &[&Transfer]) -> bool {
+    transfers.iter().all(|transfer| {
+        let Purpose::Restore { file, .. } = &transfer.purpose else { return false };
+        let Some(backup) = known_backup(view, file) else { return false };
+        transfer.volumes.first().is_some_and(|volume| own_volume(&volume.name, &backup.volumes).is_none())
+    })
 }
 
 /// How long the services of a transfer may take to stop. Each may need its grace period, one after another.
@@ -344,56 +406,14 @@ fn wait_for_services(
         Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
         _ => (stop_timeout(view, transfer), "does not stop"),
     };
-    let of_user = blocking_task(view, transfer, is_copied);
-    let of_replica = transfer_wait(view, transfer)
-        .filter(|_| of_user.is_some() || is_copied && transfer.phase == Phase::Copying);
-    let problem = of_replica.or_else(|| {
-        Some(format!("{} uses the data, and {problem} after {}", of_user?, rough_duration(limit)))
-    })?;
-    Some((limit, problem))
-}
-
-/// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.
-fn blocking_task(view: &dyn VolumesView, transfer: &Transfer, is_copied: bool) -> Option<String> {
-    #[cfg(planted)]
-    if planted::has(Bug::MoveWhileRunning) {
-        return None;
+    let task = blocking_task(view, transfer, is_copied);
+    let is_about_to_stop = task.is_some() || (is_copied && transfer.phase == Phase::Copying);
+    // A replica runs on while another one is down.
+    if is_about_to_stop && let Some(reason) = transfer_wait(view, transfer) {
+        return Some((limit, reason));
     }
-    let task_of = |status: InstanceView<'_>| status.instance.task_id.clone();
-    if transfer.phase == Phase::Copying {
-        return instances_using(view, transfer)
-            .find(|status| {
-                is_copied
-                    && !transfer.backs_up_old_copy()
-                    && !matches!(transfer.purpose, Purpose::Verify { .. })
-                    && status.is_one_off()
-                    && !status.is_unreachable
-            })
-            .map(task_of);
-    }
-    if !transfer.holds_services() {
-        return None;
-    }
-    // A restore on another machine does not wait for one that is lost.
-    let counts = |status: &InstanceView<'_>| {
-        !status.is_unreachable || !transfer.replaces_data() || is_in_place(transfer)
-    };
-    let launching = view
-        .launching()
-        .find(|instance| uses_any(instance, &transfer.volumes))
-        .map(|instance| instance.task_id.clone());
-    let is_of_service =
-        |task: &&String| transfer.services.iter().any(|id| task.starts_with(&format!("{}.", ids::safe(id))));
-    let unknown = view
-        .unknown_tasks()
-        .iter()
-        .filter(|(_, agent_id)| **agent_id == transfer.from.agent_id)
-        .map(|(task, _)| task);
-    instances_using(view, transfer)
-        .find(counts)
-        .map(task_of)
-        .or(launching)
-        .or_else(|| unknown.into_iter().find(is_of_service).cloned())
+    let task = task?;
+    Some((limit, format!("{task} uses the data, and {problem} after {}", rough_duration(limit))))
 }
 
 /// Names a machine that the transfer needs and that is down.
@@ -401,22 +421,27 @@ fn unreachable_machine_problem(view: &dyn ClusterView, transfer: &Transfer) -> O
     if transfer.purpose == Purpose::RemoveCopy && view.nodes().has_left(&transfer.to) {
         return None;
     }
-    let reads = matches!(transfer.purpose, Purpose::Move).then_some(&transfer.from);
-    let lost =
-        reads.into_iter().chain([&transfer.to]).find(|machine| !view.is_reachable(&machine.agent_id))?;
+    let lost = if transfer.purpose == Purpose::Move && !view.is_reachable(&transfer.from.agent_id) {
+        &transfer.from
+    } else if !view.is_reachable(&transfer.to.agent_id) {
+        &transfer.to
+    } else {
+        return None;
+    };
     Some(format!("{} is down", lost.name))
 }
 
 /// Why a transfer can never succeed.
 fn lasting_problem(view: &dyn ClusterView, transfer: &Transfer, work: &TransferWork) -> Option<String> {
     let is_move = transfer.purpose == Purpose::Move;
-    let needs_volumes = (is_move || transfer.volumes.iter().any(|volume| volume.role.is_some()))
+    let needs_volumes = (is_move
+        || transfer.volumes.iter().any(|volume| volume.kind() == VolumeKind::Persistent))
         && transfer.phase != Phase::Storing
         && transfer.purpose != Purpose::RemoveCopy
         && !transfer.backs_up_old_copy();
     let is_removed =
         |name: &String| !view.state().volumes().contains_key(name) && reservation_of(view, name).is_none();
-    if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
+    if needs_volumes && let Some(name) = transfer.names().into_iter().find(is_removed) {
         return Some(format!("{name} was removed meanwhile"));
     }
     if is_move && transfer.volumes.iter().any(|volume| is_abandoned_volume(view, volume)) {
@@ -427,8 +452,8 @@ fn lasting_problem(view: &dyn ClusterView, transfer: &Transfer, work: &TransferW
         Purpose::Backup { .. } if !volume.is_old_copy => backup_source_problem(view, &volume.name),
         _ => None,
     };
-    if let Some(problem) =
-        transfer.volumes.iter().filter(|_| transfer.phase == Phase::Copying).find_map(unfit)
+    if transfer.phase == Phase::Copying
+        && let Some(problem) = transfer.volumes.iter().find_map(unfit)
     {
         return Some(problem);
     }
@@ -444,9 +469,11 @@ fn lasting_problem(view: &dyn ClusterView, transfer: &Transfer, work: &TransferW
     if matches!(transfer.purpose, Purpose::Verify { .. }) {
         return unreachable_machine_problem(view, transfer);
     }
+    if transfer.phase != Phase::Copying || !is_in_place(transfer) {
+        return None;
+    }
     // The cluster may notice the loss only after a user has asked for the restore.
-    let lost = unreachable_machine_problem(view, transfer)
-        .filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))?;
+    let lost = unreachable_machine_problem(view, transfer)?;
     Some(match transfer.purpose {
         Purpose::UseCopy => lost,
         _ => format!("{lost}; restore again, and another node gets the data"),
@@ -491,23 +518,29 @@ fn abort_if_stuck(
         // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
         Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
             let is_late = stalled >= STOPPED_STALL_TIMEOUT || view.nodes().has_left(&transfer.to);
-            is_late.then(|| fail(format!("the services keep their data, because {problem}")))
+            if !is_late {
+                return None;
+            }
+            Some(fail(format!("the services keep their data, because {problem}")))
         }
         // Another attempt would leave the phase of the other transfers.
         Phase::Finishing if is_joint && is_interrupted => {
             Some(fail(format!("the services keep their data, because {problem}")))
         }
         Phase::Finishing if transfer.holds_services() && is_interrupted => {
-            Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
-                true => restart_transfer(view, transfer, now.wall),
-                false => fail(format!(
+            Some(if transfer.interruptions + 1 < MAX_INTERRUPTIONS {
+                restart_transfer(view, transfer, now.wall)
+            } else {
+                fail(format!(
                     "the services have stopped {MAX_INTERRUPTIONS} times in vain, the last time because {problem}"
-                )),
+                ))
             })
         }
-        _ => (stalled >= STALL_TIMEOUT).then(|| {
-            fail(format!("nothing has happened for {} minutes: {problem}", STALL_TIMEOUT.as_secs() / 60))
-        }),
+        _ if stalled >= STALL_TIMEOUT => {
+            let minutes = STALL_TIMEOUT.as_secs() / 60;
+            Some(fail(format!("nothing has happened for {minutes} minutes: {problem}")))
+        }
+        _ => None,
     }
 }
 
@@ -522,27 +555,4 @@ fn start_problem(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> 
     }
     let problem = missing_primary(view, transfer)?;
     Some(format!("all replicas have the data now, but after {minutes} minutes, {problem}"))
-}
-
-pub(super) fn unstarted_service<'a>(view: &'a dyn ClusterView, transfer: &'a Transfer) -> Option<&'a String> {
-    let users = instances_using(view, transfer).filter(|status| !status.is_one_off());
-    let lacks_user = |id: &&String| {
-        // The other instances of an app with volumes for each may wait for anything.
-        let is_shared = view.app(id).is_some_and(|app| app.named_volumes().next().is_some());
-        // An instance counts as missing only when the registry has forgotten the one before.
-        let is_missing = view.missing_instances(id) > 0
-            || view.has_unrecorded_launch(id)
-            || view.statuses(id).any(|status| status.removal_proposed);
-        let mut others = other_volumes(view, id, &transfer.volumes);
-        let is_blocked = others
-            .any(|(name, machine)| machine.host != transfer.to.host || copy_problem(view, name).is_some());
-        is_missing
-            && !is_blocked
-            && (is_shared || instances_using(view, transfer).all(|status| status.instance.app_id != **id))
-    };
-    users
-        .filter(|status| !status.is_ready)
-        .map(|status| &status.instance.app_id)
-        .next()
-        .or_else(|| transfer.services.iter().find(lacks_user))
 }

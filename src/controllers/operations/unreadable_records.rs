@@ -1,7 +1,7 @@
 //! Records that this version cannot read, because a later one has written them or because they are damaged.
 //!
-//! Such a record is not a missing one. Until a leader can read it or the operator discards it, no instance starts on its volumes,
-//! no transfer of them begins, and no update overwrites the record of a volume.
+//! Such a record is not a missing one. Until a leader can read it or the operator discards it, no instance starts on its
+//! volumes, no transfer of them begins, and no update overwrites the record of a volume.
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Phase, Purpose, Transfer, Volume};
@@ -38,7 +38,7 @@ struct VolumeOutline {
     name: String,
 }
 
-/// The number in the key of a transfer, of a record that belongs to one, or of a clean-up.
+/// The number in the key of a transfer, of a record that belongs to one, or of a clean-up. `None` for other keys.
 fn number_in(key: &str) -> Option<u64> {
     if key.starts_with(KEY_PREFIX) {
         return None;
@@ -49,7 +49,7 @@ fn number_in(key: &str) -> Option<u64> {
 impl UnreadableRecord {
     pub(super) fn new(key: &str, text: &str, error: &serde_json::Error) -> Self {
         let mut volumes = Vec::new();
-        // Without even that much, the stamps of the copies still keep a service from starting on the wrong one.
+        // Without even that much, agents still check the id of the copy at each launch, so no service starts on the wrong one.
         if let Ok(TransferOutline { volumes: named, ended: None }) = serde_json::from_str(text) {
             volumes.extend(named.into_iter().map(|volume| volume.name));
         }
@@ -107,7 +107,7 @@ pub(super) fn discard_numbered_records(view: &dyn ClusterView, number: u64) -> O
     for key in view.records().unreadable.keys().filter(|key| number_in(key) == Some(number)) {
         draft.update.records.push(OperationRecord { key: key.clone(), value: None });
     }
-    if draft.has_changes() { Some(draft) } else { None }
+    draft.if_changed()
 }
 
 /// Discards the unreadable record of a volume. The nodes then report its copies anew.
@@ -118,10 +118,10 @@ pub(super) fn discard_volume_record(
     now: Timestamp,
 ) -> Result<(Transfer, RecordsDraft), MarathonError> {
     let machine = agent_named(view, node)?.machine();
-    if let Some(home) = location_of(view, name).filter(|home| home.machine.host != machine.host)
-        && view.is_reachable(&home.machine.agent_id)
+    if let Some(location) = location_of(view, name).filter(|location| location.machine.host != machine.host)
+        && view.is_reachable(&location.machine.agent_id)
     {
-        return refused(format!("{name} is on {}; name that node", home.machine.name));
+        return refused(format!("{name} is on {}; name that node", location.machine.name));
     }
     let volumes = vec![Volume { name: name.to_owned(), ..Volume::default() }];
     let group = VolumeGroup { volumes, ..VolumeGroup::default() };

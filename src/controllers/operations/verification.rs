@@ -1,4 +1,5 @@
-//! Proves that a service works on a backup. The node of the volume does all of that in one step, and no service stops.
+//! Proves that a service works on a backup. The node of the volume starts a copy of the service's container on the data of the
+//! backup. That is a transfer with one step, for which no service stops.
 
 use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::jobs::Time;
@@ -6,14 +7,23 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Backup, BackupFile, Purpose, Transfer, other_volume_problem};
 use mesita_base::time::Timestamp;
 
-use super::backups::{find_backup, owner};
+use super::backups::{find_backup, numbered_backup, owning_volume};
 use super::contention::idle_group;
-use super::dump_proofs::awaits_proof;
+use super::declared_backups::DeclaredBackups;
+use super::dump_proofs::open_proof;
 use super::records::RecordsDraft;
 use super::schedules::all_schedules;
 use super::transfer_plan::{begin_transfer, new_transfer, readable_machine, refused, usable_store};
-use super::volume_groups::{VolumeGroup, narrow_group};
+use super::volume_groups::{Grouping, VolumeGroup, narrow_group};
+use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::{ClusterView, VolumesView};
+
+/// A backup that its declaration wants verified.
+pub(super) struct DueVerification<'a> {
+    volume: &'a str,
+    pub(super) backup: &'a Backup,
+    policy: &'a BackupPolicy,
+}
 
 /// Plans the verification of a backup. Without a `command`, that of a declared schedule counts.
 pub(super) fn plan_verification(
@@ -23,16 +33,20 @@ pub(super) fn plan_verification(
     command: Option<&String>,
     now: Timestamp,
 ) -> Result<Transfer, MarathonError> {
-    let (group, backup) = (idle_group(view, volume, false)?, find_backup(view, volume, number)?);
+    let group = idle_group(view, volume, Grouping::Written)?;
+    let backup = find_backup(view, volume, number)?;
     check_containers(view, &group, "a verification")?;
-    other_volume_problem(volume, &backup.volumes).map_or(Ok(()), refused)?;
+    if let Some(problem) = other_volume_problem(volume, &backup.volumes) {
+        return refused(problem);
+    }
     let group = narrow_group(view, group, |one| backup.volumes.contains(&one.name));
     let mut schedules = view.records().volumes.get(volume).into_iter().flat_map(|record| &record.schedules);
-    let command =
-        command.or_else(|| schedules.find_map(|one| one.policy()?.verify_command.as_ref())).cloned();
+    let command = command
+        .or_else(|| schedules.find_map(|schedule| schedule.policy()?.verify_command.as_ref()))
+        .cloned();
     let file = BackupFile { store: usable_store(view, &backup.file.store)?, name: backup.file.name.clone() };
-    let (purpose, machine) =
-        (Purpose::Verify { backup: backup.number, file, command }, readable_machine(view, &group)?);
+    let purpose = Purpose::Verify { backup: backup.number, file, command };
+    let machine = readable_machine(view, &group)?;
     Ok(new_transfer(view, purpose, group, machine.clone(), machine, now))
 }
 
@@ -45,10 +59,11 @@ pub(super) fn check_containers(
     if !view.has_copy_records() {
         return Err(MarathonError::NotImplemented(format!("upgrade all masters for {work}")));
     }
-    let persistent = group.volumes.iter().find(|volume| volume.role.is_some());
-    persistent.map_or(Ok(()), |volume| {
-        refused(format!("{work} needs Docker volumes, and {} is a persistent one", volume.name))
-    })
+    let persistent = group.volumes.iter().find(|volume| volume.kind() == VolumeKind::Persistent);
+    if let Some(volume) = persistent {
+        return refused(format!("{work} needs Docker volumes, and {} is a persistent one", volume.name));
+    }
+    Ok(())
 }
 
 /// Records the outcome of a verification.
@@ -59,48 +74,62 @@ pub(super) fn note_verification(
     draft: &mut RecordsDraft,
     now: Timestamp,
 ) {
-    let Ok(known) = find_backup(view, "", Some(number)) else { return };
+    // The only error is that the backup has no record any more, in which the outcome could stand.
+    let Ok(known) = numbered_backup(view, number) else { return };
     if let Some(backup) =
-        draft.volume(view.records(), owner(known)).backups.iter_mut().find(|one| one.number == number)
+        draft.volume(view.records(), owning_volume(known)).backups.iter_mut().find(|one| one.number == number)
     {
-        backup.verified = failure.is_none().then_some(Time(now)).or(backup.verified);
+        if failure.is_none() {
+            backup.verified = Some(Time(now));
+        }
         backup.verification_failure = failure;
     }
 }
 
 /// The backups whose declared verifications are still to come or go on, each with its volume and its policy. They are the last
 /// one of a schedule, and the last one that a user has made in its store.
-pub(super) fn due_verifications(view: &dyn ClusterView) -> Vec<(&str, &Backup, &BackupPolicy)> {
+pub(super) fn due_verifications<'a>(
+    view: &'a dyn ClusterView,
+    declared: &DeclaredBackups,
+) -> Vec<DueVerification<'a>> {
     let mut due = Vec::new();
     for (name, record, schedule) in all_schedules(view) {
         let Some(declaration) = &schedule.declared else { continue };
         let policy = &declaration.policy;
         let scheduled = record.backups.iter().rfind(|backup| schedule.has_made(backup));
         let mut in_store =
-            record.backups.iter().filter(|one| one.file.store.is_same(&schedule.schedule.store));
+            record.backups.iter().filter(|backup| backup.file.store.is_same(&schedule.schedule.store));
         let by_hand = in_store.next_back().filter(|last| !last.is_scheduled && !last.is_of_old_copy);
         for backup in by_hand.into_iter().chain(scheduled) {
             let is_untried = backup.verified.is_none() && backup.verification_failure.is_none();
-            if is_untried && (policy.verifies() || awaits_proof(view, backup, declaration)) {
-                due.push((name.as_str(), backup, policy));
+            // A dump is loaded once even without `verify`, to prove that its commands work.
+            let needs_first_load =
+                || open_proof(view, backup).is_some() && declared.verifies_first_dump(declaration);
+            if is_untried && (policy.verifies() || needs_first_load()) {
+                due.push(DueVerification { volume: name, backup, policy });
             }
         }
     }
     due
 }
 
-/// Begins the first of these that can begin.
-pub(super) fn advance_verifications(view: &dyn VolumesView, now: Timestamp) -> Option<RecordsDraft> {
-    due_verifications(view).into_iter().find_map(|(name, last, policy)| {
-        match plan_verification(view, name, Some(last.number), policy.verify_command.as_ref(), now) {
-            Ok(transfer) => Some(begin_transfer(view, &transfer)),
-            // The end of the other transfer leads here again.
-            Err(MarathonError::Exists(_)) => None,
+/// Begins the first due verification whose volume is idle, or records why it cannot run.
+pub(super) fn advance_verifications(
+    view: &dyn VolumesView,
+    declared: &DeclaredBackups,
+    now: Timestamp,
+) -> Option<RecordsDraft> {
+    for DueVerification { volume, backup, policy } in due_verifications(view, declared) {
+        match plan_verification(view, volume, Some(backup.number), policy.verify_command.as_ref(), now) {
+            Ok(transfer) => return Some(begin_transfer(view, &transfer)),
+            // Another transfer has the volume. Its end leads here again.
+            Err(MarathonError::Exists(_)) => continue,
             Err(refusal) => {
                 let mut draft = RecordsDraft::new(view.state());
-                note_verification(view, last.number, Some(refusal.to_string()), &mut draft, now);
-                Some(draft)
+                note_verification(view, backup.number, Some(refusal.to_string()), &mut draft, now);
+                return Some(draft);
             }
         }
-    })
+    }
+    None
 }

@@ -1,5 +1,7 @@
 //! Volumes that belong together. An instance needs all its volumes on one machine, so they move together. Those to which it
 //! writes must be of the same moment, so they share their backups and restores.
+//!
+//! The relation is transitive: two services that share one volume tie all their volumes into one group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +15,9 @@ use mesita_base::planted::{self, Bug};
 use mesita_definitions::{Instance, Reservation, written_host_path};
 
 use super::copies::instance_volumes;
-use super::holds::reservation_of;
-use super::machines::{Loads, machine_at, room_refusal};
+use super::machines::{Loads, agent_machine, machine_at, room_refusal};
+use super::reservations::reservation_of;
+use super::volume_kind::VolumeKind;
 use crate::replicas::replicas_near;
 use crate::{AppsView, ClusterView, KnownAgent, PlacementView, VolumesView};
 
@@ -28,8 +31,41 @@ pub(super) struct VolumeGroup {
     pub(super) machine: Option<Machine>,
 }
 
-/// Names of volumes that instances use together, and the ids of their apps.
-type Cluster = (BTreeSet<String>, BTreeSet<String>);
+/// Which volumes of an instance form a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Grouping {
+    /// All that it mounts, as a move needs them.
+    Mounted,
+    /// Those to which it writes, as a backup or a restore needs them.
+    Written,
+}
+
+/// Why the services of a group cannot go to another machine.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoRoom {
+    #[error("no other node takes tasks")]
+    NoNode,
+    #[error("{app_id} cannot run there: {reason}")]
+    Refused { app_id: String, reason: String },
+}
+
+/// Volumes that instances use together, wherever they are now.
+struct LinkedVolumes {
+    names: BTreeSet<String>,
+    app_ids: BTreeSet<String>,
+}
+
+impl LinkedVolumes {
+    fn new(app_id: Option<&str>, names: impl IntoIterator<Item = String>) -> Self {
+        Self { names: names.into_iter().collect(), app_ids: app_id.into_iter().map(str::to_owned).collect() }
+    }
+}
+
+impl VolumeGroup {
+    pub(super) fn has_volume(&self, name: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.name == name)
+    }
+}
 
 /// Whether an instance mounts one of these volumes.
 pub(super) fn uses_any(instance: &Instance, volumes: &[Volume]) -> bool {
@@ -45,29 +81,37 @@ pub(super) fn has_volume(reservation: &Reservation, name: &str) -> bool {
 /// the same names, which counts only without that successor.
 pub(super) fn reservations_by_volume(view: &dyn AppsView) -> BTreeMap<&str, &Arc<Reservation>> {
     let mut kept: Vec<&Arc<Reservation>> =
-        view.state().reservations().iter().filter(|one| !one.is_released).collect();
-    kept.sort_by_key(|one| (!one.is_abandoned, one.left_order));
-    let named = kept.into_iter().flat_map(|one| {
-        one.local_volumes.volumes.iter().map(move |volume| (volume.persistence_id.as_str(), one))
+        view.state().reservations().iter().filter(|reservation| !reservation.is_released).collect();
+    kept.sort_by_key(|reservation| (!reservation.is_abandoned, reservation.left_order));
+    let named = kept.into_iter().flat_map(|reservation| {
+        reservation
+            .local_volumes
+            .volumes
+            .iter()
+            .map(move |volume| (volume.persistence_id.as_str(), reservation))
     });
     named.collect()
 }
 
-/// All groups, in the order of their first names. Without `has_readers`, a volume that an instance only reads does not
-/// join the others of that instance.
-pub(super) fn volume_groups(view: &dyn VolumesView, has_readers: bool) -> Vec<VolumeGroup> {
+/// All groups, in the order of their first names. Linked volumes that are on different hosts form one group on each.
+pub(super) fn volume_groups(view: &dyn VolumesView, grouping: Grouping) -> Vec<VolumeGroup> {
     let reservations = reservations_by_volume(view);
     let mut groups = Vec::new();
-    for (names, apps) in volume_clusters(view, &reservations, has_readers) {
+    for LinkedVolumes { names, app_ids: apps } in
+        merge_overlapping(volumes_by_instance(view, &reservations, grouping))
+    {
         let mut by_host: BTreeMap<Option<String>, VolumeGroup> = BTreeMap::new();
         for name in names {
-            let (reservation, location) =
-                (reservations.get(name.as_str()), view.state().volumes().get(&name));
+            let reservation = reservations.get(name.as_str());
+            let location = view.state().volumes().get(&name);
             let machine = match (reservation, location) {
-                (Some(one), _) => Some(machine_at(view, &one.agent_id, &one.host, false)),
-                (None, location) => location.map(|one| machine_at(view, &one.agent_id, &one.host, true)),
+                (Some(one), _) => Some(agent_machine(view, &one.agent_id, &one.host)),
+                (None, location) => {
+                    location.map(|one| machine_at(view, &one.agent_id, &one.host, VolumeKind::Docker))
+                }
             };
             let group = by_host.entry(machine.as_ref().map(|machine| machine.host.clone())).or_default();
+            // A persistent volume needs its own agent, while any agent of the host reaches a Docker volume.
             if group.machine.is_none() || reservation.is_some() {
                 group.machine = machine;
             }
@@ -75,7 +119,7 @@ pub(super) fn volume_groups(view: &dyn VolumesView, has_readers: bool) -> Vec<Vo
             group.volumes.push(Volume {
                 name,
                 labels,
-                role: reservation.map(|one| one.local_volumes.role.clone()),
+                role: reservation.map(|reservation| reservation.local_volumes.role.clone()),
                 ..Volume::default()
             });
         }
@@ -88,74 +132,67 @@ pub(super) fn volume_groups(view: &dyn VolumesView, has_readers: bool) -> Vec<Vo
     groups
 }
 
-fn volume_clusters(
+/// The volumes that each instance links, also one that does not run. A volume may be in several of these sets.
+fn volumes_by_instance(
     view: &dyn VolumesView,
     reservations: &BTreeMap<&str, &Arc<Reservation>>,
-    has_readers: bool,
-) -> Vec<Cluster> {
+    grouping: Grouping,
+) -> Vec<LinkedVolumes> {
     #[cfg(planted)]
-    let has_readers = has_readers || planted::has(Bug::RestoreReadVolumes);
-    let mut sets: Vec<(Option<&str>, Vec<String>)> =
-        view.state().volumes().keys().map(|name| (None, vec![name.clone()])).collect();
+    let grouping = if planted::has(Bug::RestoreReadVolumes) { Grouping::Mounted } else { grouping };
+    let mut sets = Vec::new();
+    for name in view.state().volumes().keys() {
+        sets.push(LinkedVolumes::new(None, [name.clone()]));
+    }
     for app in view.apps().filter(|app| !app.is_global) {
         // An app that has shrunk keeps the volumes of its higher numbers.
-        let exists = |number: &u32| {
-            app.own_volumes_of_instance(*number).any(|name| view.state().volumes().contains_key(&name))
+        let has_data = |number: u32| {
+            app.own_volumes_of_instance(number).any(|name| view.state().volumes().contains_key(&name))
         };
-        let numbers =
-            (1..u32::MAX).take_while(|number| *number <= view.highest_volume_number(app) || exists(number));
-        for number in numbers {
+        let highest = view.highest_volume_number(app);
+        for number in (1..u32::MAX).take_while(|number| *number <= highest || has_data(*number)) {
             let written: Vec<String> = app.written_volumes_of_instance(number).collect();
-            let (together, read): (Vec<String>, Vec<String>) =
-                app.volumes_of_instance(number).partition(|name| has_readers || written.contains(name));
-            sets.extend(
-                read.into_iter()
-                    .map(|name| vec![name])
-                    .chain([together])
-                    .map(|names| (Some(app.id()), names)),
-            );
+            let mut together = Vec::new();
+            for name in app.volumes_of_instance(number) {
+                if grouping == Grouping::Mounted || written.contains(&name) {
+                    together.push(name);
+                } else {
+                    sets.push(LinkedVolumes::new(Some(app.id()), [name]));
+                }
+            }
+            sets.push(LinkedVolumes::new(Some(app.id()), together));
         }
     }
     for reservation in reservations.values() {
-        let named = view.app(&reservation.app_id).into_iter().flat_map(|app| {
-            let is_joined =
-                move |name: &&str| has_readers || app.written_volumes_of_instance(1).any(|one| one == *name);
-            app.named_volumes().filter(is_joined).map(str::to_owned)
-        });
-        let own = reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.clone());
-        sets.push((Some(&reservation.app_id), own.chain(named).collect()));
-    }
-    // Each cluster is kept under one of its names, to which all others lead.
-    let (mut clusters, mut keys): (BTreeMap<String, Cluster>, BTreeMap<String, String>) = Default::default();
-    for (app, names) in sets {
-        let mut merged: Cluster =
-            (names.iter().cloned().collect(), app.map(str::to_owned).into_iter().collect());
-        for (names, apps) in names.iter().filter_map(|name| clusters.remove(keys.get(name)?)) {
-            merged.0.extend(names);
-            merged.1.extend(apps);
+        let persistent = reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.clone());
+        let mut set = LinkedVolumes::new(Some(&reservation.app_id), persistent);
+        if let Some(app) = view.app(&reservation.app_id) {
+            for name in app.named_volumes() {
+                let is_written = app.written_volumes_of_instance(1).any(|written| written == name);
+                if grouping == Grouping::Mounted || is_written {
+                    set.names.insert(name.to_owned());
+                }
+            }
         }
-        let Some(key) = merged.0.first().cloned() else { continue };
-        keys.extend(merged.0.iter().map(|name| (name.clone(), key.clone())));
-        clusters.insert(key, merged);
+        sets.push(set);
     }
-    clusters.into_values().collect()
+    sets
 }
 
-/// The group of a volume, which is its first one.
+/// The group of a volume, with that volume first.
 pub(super) fn volume_group(
     view: &dyn VolumesView,
     name: &str,
-    has_readers: bool,
+    grouping: Grouping,
 ) -> Result<VolumeGroup, MarathonError> {
-    let mut groups = volume_groups(view, has_readers);
-    let Some(at) = groups.iter().position(|group| group.volumes.iter().any(|volume| volume.name == name))
-    else {
+    let mut groups = volume_groups(view, grouping);
+    let Some(at) = groups.iter().position(|group| group.has_volume(name)) else {
         let nearest =
             similar(name, groups.iter().flat_map(|group| &group.volumes).map(|volume| volume.name.as_str()));
-        let remedy = nearest.map_or_else(
-            || "`mesita volume ls` lists them".to_owned(),
-            |name| format!("did you mean {name}?"),
-        );
+        let remedy = match nearest {
+            Some(name) => format!("did you mean {name}?"),
+            None => "`mesita volume ls` lists them".to_owned(),
+        };
         return Err(MarathonError::NotFound(format!(
             "no service of the cluster has a volume {name}; {remedy}"
         )));
@@ -189,7 +226,7 @@ pub(super) fn other_volumes<'a>(
     let named = view.app(id).into_iter().flat_map(|app| app.named_volumes());
     named.filter(|name| volumes.iter().all(|volume| volume.name != *name)).filter_map(|name| {
         let place = view.state().volumes().get(name)?;
-        Some((name, machine_at(view, &place.agent_id, &place.host, true)))
+        Some((name, machine_at(view, &place.agent_id, &place.host, VolumeKind::Docker)))
     })
 }
 
@@ -206,7 +243,7 @@ pub(super) fn group_problem(view: &dyn AppsView, group: &VolumeGroup) -> Option<
 
 /// Whether a persistent volume has only data that its app has left behind. A move would bring that back into use.
 pub(super) fn is_abandoned_volume(view: &dyn AppsView, volume: &Volume) -> bool {
-    reservation_of(view, &volume.name).is_some_and(|one| one.is_abandoned)
+    reservation_of(view, &volume.name).is_some_and(|reservation| reservation.is_abandoned)
 }
 
 /// Names data of these services that would stay behind.
@@ -226,7 +263,7 @@ pub(super) fn place_group(
     group: &VolumeGroup,
     agent: &KnownAgent,
     loads: &mut Loads,
-) -> Result<(), String> {
+) -> Result<(), NoRoom> {
     let mut load = loads.get(agent.id()).copied().unwrap_or_default();
     for app in group.services.iter().filter_map(|id| view.app(id)) {
         let live = view.live_instances(app.id());
@@ -236,23 +273,23 @@ pub(super) fn place_group(
         let count = moving.len().max(app.instances().min(1));
         load = load.with(app, i64::try_from(count).unwrap_or(i64::MAX));
         if let Some(problem) = room_refusal(view, app, agent, &staying, load) {
-            return Err(format!("{} cannot run there: {problem}", app.id()));
+            return Err(NoRoom::Refused { app_id: app.id().to_owned(), reason: problem });
         }
     }
     loads.insert(agent.id().to_owned(), load);
     Ok(())
 }
 
-/// Places a group on the emptiest of these agents that can run its services.
+/// Places a group on the best of these agents that can run its services: furthest from their other replicas, and then emptiest.
 ///
 /// # Errors
-/// None can. The text has the reason of the emptiest.
+/// None can. The error is that of the best agent.
 pub(super) fn place_group_among(
     view: &dyn PlacementView,
     group: &VolumeGroup,
     agents: &[&KnownAgent],
     loads: &mut Loads,
-) -> Result<Machine, String> {
+) -> Result<Machine, NoRoom> {
     let mut agents = agents.to_vec();
     let near = |agent: &KnownAgent| group.services.iter().map(|id| replicas_near(view, id, agent, &[])).max();
     agents.sort_by_cached_key(|agent| (near(agent), loads.get(agent.id()).map(|load| load.rank())));
@@ -263,5 +300,26 @@ pub(super) fn place_group_among(
             Err(problem) => first_problem.get_or_insert(problem),
         };
     }
-    Err(first_problem.unwrap_or_else(|| "no other node takes tasks".to_owned()))
+    Err(first_problem.unwrap_or(NoRoom::NoNode))
+}
+
+/// Unites the sets that have a volume in common.
+fn merge_overlapping(sets: Vec<LinkedVolumes>) -> Vec<LinkedVolumes> {
+    // Each merged set is stored under its first name, and `keys` leads from each of its names to that one.
+    let mut merged: BTreeMap<String, LinkedVolumes> = BTreeMap::new();
+    let mut keys: BTreeMap<String, String> = BTreeMap::new();
+    for mut set in sets {
+        let overlapping: Vec<LinkedVolumes> =
+            set.names.iter().filter_map(|name| merged.remove(keys.get(name)?)).collect();
+        for other in overlapping {
+            set.names.extend(other.names);
+            set.app_ids.extend(other.app_ids);
+        }
+        let Some(key) = set.names.first().cloned() else { continue };
+        for name in &set.names {
+            keys.insert(name.clone(), key.clone());
+        }
+        merged.insert(key, set);
+    }
+    merged.into_values().collect()
 }

@@ -1,4 +1,7 @@
 //! The names and the numbers of the containers of a service.
+//!
+//! As with Docker Compose, the containers of a project outlive their tasks. `AppSpec::kept` describes such *kept* containers. A
+//! *one-off* task is that of `mesita run` or of a job.
 
 use mesita_api::task_labels::{CONTAINER_NAME, ONE_OFF, PROJECT, SERVICE};
 use mesita_definitions::{AppSpec, Instance};
@@ -37,6 +40,7 @@ pub(super) fn is_one_off(app: &AppSpec) -> bool {
     app.definition.labels.contains_key(ONE_OFF)
 }
 
+/// Whether the containers are only created and not started, as by `mesita compose create`.
 pub(super) fn is_create_only(app: &AppSpec) -> bool {
     app.kept.as_ref().is_some_and(|kept| kept.is_create_only)
 }

@@ -1,4 +1,7 @@
 //! Finds the instances that use their grace periods. That time does not count against the timeout of a change.
+//!
+//! The grace period is the time that a task gets between SIGTERM and SIGKILL. A [`DeployClock`] stands still while tasks
+//! use theirs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,7 +52,9 @@ pub fn stopping_tasks(view: &dyn AppsView, id: &str) -> StoppingTasks {
 pub(super) fn stopping_tasks_of_release(view: &dyn AppsView, release: &OpenRelease) -> StoppingTasks {
     let mut stopping = stopping_tasks_of_project(view, &release.project);
     if let Some(seconds) = release.order.stop_timeout_seconds {
-        stopping.values_mut().for_each(|grace_seconds| *grace_seconds = seconds.into());
+        for grace_seconds in stopping.values_mut() {
+            *grace_seconds = seconds.into();
+        }
     }
     stopping
 }
@@ -61,13 +66,14 @@ fn stopping_tasks_of_project(view: &dyn AppsView, project: &str) -> StoppingTask
 fn stopping_tasks_of<'a>(view: &dyn AppsView, ids: impl Iterator<Item = &'a str>) -> StoppingTasks {
     let mut stopping = StoppingTasks::new();
     for id in ids {
-        let staying = view.statuses(id).filter(|one| !one.killing && !one.removal_proposed).count();
+        let staying = view.statuses(id).filter(|status| !status.killing && !status.removal_proposed).count();
         let has_surplus = view.app(id).is_none_or(|app| staying >= app.instances());
         // A new task that ends because it is unhealthy speaks against the change, so its time counts.
         let is_unwanted =
-            |one: &InstanceView<'_>| has_surplus || Some(one.instance.version_ns) < view.config_ns(id);
-        let is_ending =
-            |one: &InstanceView<'_>| one.killing && !one.is_over && !one.is_unreachable && !one.is_one_off();
+            |status: &InstanceView<'_>| has_surplus || Some(status.instance.version_ns) < view.config_ns(id);
+        let is_ending = |status: &InstanceView<'_>| {
+            status.killing && !status.is_over && !status.is_unreachable && !status.is_one_off()
+        };
         for status in view.statuses(id).filter(is_ending).filter(is_unwanted) {
             let seconds = status.app.and_then(|app| app.definition.task_kill_grace_period_seconds);
             let grace_period = seconds_capped(seconds.unwrap_or(0.0), Duration::MAX);

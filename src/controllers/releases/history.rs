@@ -1,4 +1,7 @@
-//! What the record of a release says besides its goal: how it changes each service, and the definitions that a rollback restores.
+//! What the record of a release says besides its goal: how it changes each service, and the definitions that a rollback
+//! restores.
+//!
+//! A *release* is one change of a compose project. `mesita releases` and dry runs show these differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,21 +35,22 @@ impl ReleaseDraft<'_> {
             let after =
                 self.versions.keys().filter_map(|id| self.apps.get(id)).find(|app| name_of(app) == name);
             let before = after.and_then(|app| self.before.get(app.id()));
-            let differences = before.zip(after).map(|(before, after)| differences(before, after));
-            let mut differences = differences.unwrap_or_default();
-            // A job has no instances, so its action does not show that it stops or starts.
-            match (before.map(|app| is_paused_job(app)), after.map(|app| is_paused_job(app))) {
-                (Some(false), Some(true)) => differences.push("schedule paused".to_owned()),
-                (Some(true), Some(false)) => differences.push("schedule resumed".to_owned()),
-                _ => {}
+            let mut found = Vec::new();
+            if let (Some(before), Some(after)) = (before, after) {
+                found = differences(before, after);
+                // A job has no instances, so its action does not show that it stops or starts.
+                if is_paused_job(before) != is_paused_job(after) {
+                    let change = if is_paused_job(after) { "schedule paused" } else { "schedule resumed" };
+                    found.push(change.to_owned());
+                }
             }
             let mut action = *action;
             if action == ServiceAction::Recreate && after.is_some_and(|app| self.keeps_all_instances(app)) {
                 action = ServiceAction::Keep;
-                differences.push("keeps running".to_owned());
+                found.push("keeps running".to_owned());
             }
-            if action != ServiceAction::Keep || !differences.is_empty() {
-                changes.insert(name.clone(), ServiceChange { action, differences });
+            if action != ServiceAction::Keep || !found.is_empty() {
+                changes.insert(name.clone(), ServiceChange { action, differences: found });
             }
         }
         changes
@@ -66,7 +70,8 @@ impl ReleaseDraft<'_> {
         }
         let services = self.services();
         let is_changed = |id: &String| {
-            let (before, after) = (self.before.get(id), self.apps.get(id));
+            let before = self.before.get(id);
+            let after = self.apps.get(id);
             match (before, after) {
                 (Some(before), Some(after)) if before.kept.is_some() => {
                     !differences(before, after).is_empty()
@@ -93,7 +98,9 @@ pub(super) fn differences(before: &AppSpec, after: &AppSpec) -> Vec<String> {
     let inputs = |app: &AppSpec| app.kept.as_ref().map(|kept| kept.inputs_hash.clone());
     if image(before) != image(after) {
         found.push(format!("image {} to {}", image(before), image(after)));
-    } else if inputs(before).zip(inputs(after)).is_some_and(|(before, after)| before != after) {
+    } else if let (Some(old), Some(new)) = (inputs(before), inputs(after))
+        && old != new
+    {
         found.push("content of the image or of a file".to_owned());
     }
     if scale_of(before) != scale_of(after) {
@@ -121,11 +128,14 @@ pub(super) fn differences(before: &AppSpec, after: &AppSpec) -> Vec<String> {
     found
 }
 
-/// A definition without what [`differences`] compares itself, and without what only the cluster sets.
+/// A definition without what [`differences`] compares itself, and without what only the cluster sets. It is JSON because
+/// the differences are named by the keys that users write.
 fn comparable(app: &App) -> Value {
     let mut app = App { instances: 0, generated_ports: Vec::new(), ..app.clone() };
     app.labels.remove(KEPT_CONTAINER);
-    app.container.iter_mut().flat_map(|container| &mut container.docker).for_each(|one| one.image.clear());
+    for one in app.container.iter_mut().flat_map(|container| &mut container.docker) {
+        one.image.clear();
+    }
     json!(app)
 }
 

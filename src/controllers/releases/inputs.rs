@@ -1,4 +1,7 @@
 //! The images and files that the restorable releases of a project need ([`mesita_api::release_inputs`]).
+//!
+//! A *release* is one change of a project, and is *restorable* while its record has the definitions of its services. A tag
+//! such as `web:latest` may mean another image by now, so a rollback needs the id that the release has recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +44,7 @@ fn services_of(release: &ReleaseRecord) -> impl Iterator<Item = AppSpec> {
 fn recorded_image(app: &AppSpec) -> Option<(&str, &str)> {
     let name = app.images().next().unwrap_or_default();
     let id = app.kept.as_ref()?.identity.labels.get(compose_labels::IMAGE)?;
-    pin_of(name).is_none().then_some((name, id))
+    if pin_of(name).is_some() { None } else { Some((name, id)) }
 }
 
 /// The ids of the images that engines must keep for the restorable releases of a project.
@@ -63,7 +66,7 @@ pub(super) fn restored_image(
     let later = state.projects().restorable(project).rev().take_while(|release| release.number > number);
     let replaced_id = later.flat_map(services_of).find_map(|other| {
         let (other_name, other_id) = recorded_image(&other)?;
-        (other_name == name && other_id != id).then(|| other_id.to_owned())
+        if other_name == name && other_id != id { Some(other_id.to_owned()) } else { None }
     });
     let replaced_before = app.kept.as_ref()?.restored_image.as_ref().and_then(|one| one.replaced_id.clone());
     Some(RestoredImage { id: id.to_owned(), replaced_id: replaced_id.or(replaced_before) })

@@ -1,5 +1,5 @@
-//! Warns of each volume with data that a service leaves. A new name, for the volume or for the service, looks like a small change,
-//! but the service then starts empty, or on data that it has left long ago.
+//! Warns of each volume with data that a service leaves. A new name, for the volume or for the service, looks like a small
+//! change, but the service then starts empty, or on data that it has left long ago.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,7 +73,10 @@ impl ReleaseDraft<'_> {
         let started = self.started_services();
         let mut returning: BTreeSet<&str> = started.iter().map(|app| service_id(app)).collect();
         returning.retain(|id| former.iter().all(|app| service_id(app) != *id));
-        let last = self.state.projects().last_success(self.project).filter(|_| !returning.is_empty());
+        if returning.is_empty() {
+            return former;
+        }
+        let last = self.state.projects().last_success(self.project);
         // A record that cannot be read costs only this warning. `mesita rollback` reports it.
         let recorded = last.and_then(|release| recorded_services(release).ok()).unwrap_or_default();
         former.extend(recorded.into_iter().filter(|app| returning.contains(service_id(app))).map(Arc::new));

@@ -1,5 +1,7 @@
+//! Decides whether a new release (a change of a project) may replace the Marathon deployments that lock its apps.
+//!
 //! A deployment keeps other releases out only while it can still succeed in its time. It goes on after a failure, because its
-//! services may yet start, but then the correction must be able to replace it.
+//! services may yet start, but its lock is *stale* then, so that the correction can replace it.
 
 use std::time::Duration;
 
@@ -32,7 +34,7 @@ impl Releases {
         !locks.is_empty()
             && locks
                 .iter()
-                .all(|one| has_failed_task(state, one) || has_lost_its_turn(releases, one, grace_time, now))
+                .all(|one| has_failed_task(state, one) || has_stale_release(releases, one, grace_time, now))
     }
 }
 
@@ -44,13 +46,14 @@ fn has_failed_task(state: &State, deployment: &Deployment) -> bool {
 
 /// Whether a deployment belongs to a release that has a verdict, has used up its time, or undoes a failed one. `grace_time` is
 /// the time for which the release with a number has waited for old instances, which does not count.
-fn has_lost_its_turn(
+fn has_stale_release(
     releases: &[ReleaseRecord],
     deployment: &Deployment,
     grace_time: impl Fn(u64) -> Duration,
     now: Timestamp,
 ) -> bool {
     let time = |release: &ReleaseRecord| Timestamp::from_nanos(release.time_ns);
+    // The record of a release does not name its deployment, so their times must match.
     let is_own = |release: &&ReleaseRecord| {
         time(release).since(deployment.version) < Duration::from_millis(1)
             && deployment.version.since(time(release)) <= MAX_VERSION_OFFSET

@@ -9,10 +9,11 @@
 //! 4. `monitoring` delays the success of a release until its services have stayed healthy. If such a release fails, `rollback`
 //!    plans the next one from the definitions that `history` has put into the record of the last success. `probation` is
 //!    the short form of that for `mesita up`.
-//! 5. For replicas, `scale_in` ends the surplus ones in turn, and `primaries` waits until exactly one has the role.
+//! 5. For replicas, `scale_in` ends the surplus ones one by one, and `primaries` waits until exactly one has the role.
 //!
 //! A new leader finds the open releases in the registry, and goes on with them.
 
+mod container_reuse;
 mod containers;
 mod grace;
 mod history;

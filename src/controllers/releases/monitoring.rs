@@ -2,6 +2,8 @@
 //!
 //! The periods count on the clock of the leader, so a new leader begins them anew. The timeout limits the time in which the
 //! services are not ready, without that in which old instances use their grace periods.
+//!
+//! A *release* is one change of a project. Its *verdict* is `None` while it is open.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,29 +40,36 @@ impl ReleaseDraft<'_> {
         let mut services = self.services();
         services.retain(|app| self.order.started.contains(app.id()));
         let labels = || services.iter().map(|app| &app.definition.labels);
-        // Docker Compose ignores `update_config`.
+        // `stops_first` marks a request of `mesita compose`. Docker Compose ignores `update_config`, from which the labels come.
         let reads_labels = !apply.stops_first;
         let rolls_back =
-            apply.rolls_back || reads_labels && labels().any(|labels| wants_rollback(labels) == Some(true));
+            apply.rolls_back || (reads_labels && labels().any(|labels| wants_rollback(labels) == Some(true)));
         // A release that repeats a failed one changes nothing, but its services have not proved themselves either.
         let last = self.state.projects().last_success(self.project);
+        // If that record cannot be read, all services count as new and are monitored.
         let proven = last.and_then(|release| recorded_services(release).ok()).unwrap_or_default();
         let is_new = |app: &AppSpec| {
             let is_proven = proven.iter().any(|old| old.id() == app.id() && differences(old, app).is_empty());
             !is_proven || self.actions.get(name_of(app)) == Some(&ServiceAction::Recreate)
         };
-        let default = u64::try_from(DEFAULT_MONITOR_PERIOD.as_millis()).ok().filter(|_| rolls_back);
-        let period = |app: &AppSpec| {
-            let own = monitor_ms(&app.definition.labels).filter(|_| reads_labels);
-            Some((app.id().to_owned(), apply.monitor_ms.or(own).or(default)?))
-        };
-        let monitoring = Monitoring {
-            periods_ms: services.iter().filter(|app| is_new(app)).filter_map(|app| period(app)).collect(),
+        let default_ms = u64::try_from(DEFAULT_MONITOR_PERIOD.as_millis()).unwrap_or(u64::MAX);
+        let mut periods_ms = BTreeMap::new();
+        for app in services.iter().filter(|app| is_new(app)) {
+            let own_ms = if reads_labels { monitor_ms(&app.definition.labels) } else { None };
+            let asked_ms = apply.monitor_ms.or(own_ms);
+            if asked_ms.is_some() || rolls_back {
+                periods_ms.insert(app.id().to_owned(), asked_ms.unwrap_or(default_ms));
+            }
+        }
+        if periods_ms.is_empty() {
+            return None;
+        }
+        Some(Monitoring {
+            periods_ms,
             timeout_seconds: apply.timeout_seconds,
             rolls_back,
             ignores_labels: apply.rolls_back,
-        };
-        (!monitoring.periods_ms.is_empty()).then_some(monitoring)
+        })
     }
 }
 
@@ -93,18 +102,20 @@ impl Releases {
             let since = *clock.healthy_since.entry(id.clone()).or_insert(now.mono);
             // A service whose tasks have all completed cannot fail any more.
             let runs =
-                view.statuses(id).any(|one| one.instance.end.as_ref().is_none_or(|end| !end.succeeded));
+                view.statuses(id).any(|status| status.instance.end.as_ref().is_none_or(|end| !end.succeeded));
             is_stable &= !runs || now.mono.since(since) >= Duration::from_millis(*period_ms);
         }
         let timeout = monitoring.timeout_seconds.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
-        if std::mem::replace(&mut clock.was_ready, verdict.is_some()) {
+        if clock.was_ready {
             clock.waited.skip_to(now.mono);
         }
+        clock.was_ready = verdict.is_some();
         let stopping = stopping_tasks_of_release(view, release);
         let is_late = clock.waited.read(&stopping, now.mono) >= timeout;
         match verdict {
             None if is_late => Some(Verdict::Failed(timeout_failure(view, release, timeout, now))),
-            verdict => verdict.filter(|_| is_stable),
+            Some(success) if is_stable => Some(success),
+            _ => None,
         }
     }
 }

@@ -4,7 +4,7 @@
 //!   other's ports, [`Releases::free_swapped_ports`] ends their old instances first.
 //! - Nothing keeps two services from mounting one volume, so [`ReleaseDraft::order_steps`] gives the service that gets the data
 //!   a later step of the deployment.
-//! - Any other circle would wait for ever, so `order_steps` refuses it.
+//! - Any other cycle would wait for ever, so `order_steps` refuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,8 +49,8 @@ pub fn contested_port(old: &AppSpec, new: &AppSpec) -> Option<u32> {
     Some(port.number)
 }
 
-/// The shortest circle that begins with a wait.
-fn circle<'a>(first: &'a Wait, waits: &'a [Wait]) -> Option<Vec<&'a Wait>> {
+/// The shortest cycle that begins with a wait.
+fn cycle<'a>(first: &'a Wait, waits: &'a [Wait]) -> Option<Vec<&'a Wait>> {
     let mut seen = BTreeSet::from([&first.other]);
     let mut paths = std::collections::VecDeque::from([vec![first]]);
     while let Some(path) = paths.pop_front() {
@@ -78,17 +78,16 @@ impl ReleaseDraft<'_> {
             return Ok(steps);
         }
         let is_port = |wait: &&Wait| matches!(wait.cause, WaitCause::Port(_));
-        if let Some(circle) = waits.iter().filter(|wait| !is_port(wait)).find_map(|wait| circle(wait, &waits))
-        {
-            let reasons: Vec<String> = circle.iter().map(|wait| self.wait_in_words(wait)).collect();
-            let giver = circle.iter().find(|wait| wait.cause != WaitCause::Dependency);
+        if let Some(cycle) = waits.iter().filter(|wait| !is_port(wait)).find_map(|wait| cycle(wait, &waits)) {
+            let reasons: Vec<String> = cycle.iter().map(|wait| self.wait_in_words(wait)).collect();
+            let giver = cycle.iter().find(|wait| wait.cause != WaitCause::Dependency);
             return Err(MarathonError::Exists(format!(
                 "these changes would wait for each other: {}. Run `mesita stop {}` first, or deploy them one by one",
                 reasons.join("; "),
                 giver.map_or("SERVICE", |wait| self.name(&wait.other))
             )));
         }
-        for wait in waits.iter().filter(is_port).filter(|wait| circle(wait, &waits).is_some()) {
+        for wait in waits.iter().filter(is_port).filter(|wait| cycle(wait, &waits).is_some()) {
             let warning =
                 format!("{}, so that one ends before its successor starts", self.wait_in_words(wait));
             self.warnings.push(warning);
@@ -102,8 +101,12 @@ impl ReleaseDraft<'_> {
         let services = self.changing_services();
         let group = project_group(self.project);
         let has_data = |status: InstanceView<'_>| {
-            let old = status.app.filter(|_| !status.is_over);
-            old.is_some_and(|old| services.iter().any(|new| contested_data_or_address(old, new).is_some()))
+            if status.is_over {
+                return false;
+            }
+            status
+                .app
+                .is_some_and(|old| services.iter().any(|new| contested_data_or_address(old, new).is_some()))
         };
         let removed = self.view.apps_in(&group).filter(|id| {
             ids::parent(id) == Some(&group)
@@ -123,6 +126,7 @@ impl ReleaseDraft<'_> {
         services
     }
 
+    /// All waits among the services that the release changes.
     fn waits(&self) -> Vec<Wait> {
         let services = self.changing_services();
         let running = |id: &str| {
@@ -144,14 +148,19 @@ impl ReleaseDraft<'_> {
             for other in services.iter().filter(|other| other.id() != app.id()) {
                 let old = &running[other.id()];
                 let port = old.iter().find_map(|old| contested_port(old, app));
-                if let Some(port) = port.filter(|_| contested_port(other, app).is_none()) {
+                // If the new definition of the other service keeps the port, a wait would not help.
+                if let Some(port) = port
+                    && contested_port(other, app).is_none()
+                {
                     waits.push(wait(other.id(), WaitCause::Port(port)));
                 }
                 // Services may share data on purpose, before the release or after it.
                 let moves =
                     |old: &&&AppSpec| running[app.id()].iter().all(|own| shared_data(old, own).is_none());
                 let data = old.iter().filter(moves).find_map(|old| contested_data_or_address(old, app));
-                if let Some(data) = data.filter(|_| contested_data_or_address(other, app).is_none()) {
+                if let Some(data) = data
+                    && contested_data_or_address(other, app).is_none()
+                {
                     waits.push(wait(other.id(), WaitCause::Data(data.to_owned())));
                 }
             }
@@ -174,7 +183,7 @@ impl ReleaseDraft<'_> {
     }
 }
 
-/// Moves each service to the step of those that it waits for, or to the next one if it gets their data. No circle of the waits
+/// Moves each service to the step of those that it waits for, or to the next one if it gets their data. No cycle of the waits
 /// may contain data.
 fn in_order(steps: Vec<Vec<Action>>, waits: &[Wait]) -> Vec<Vec<Action>> {
     let last = steps.len().saturating_sub(1);
@@ -188,7 +197,8 @@ fn in_order(steps: Vec<Vec<Action>>, waits: &[Wait]) -> Vec<Vec<Action>> {
         actions.entry(id.clone()).or_insert((last, action));
     }
     let mut has_moved = true;
-    while std::mem::take(&mut has_moved) {
+    while has_moved {
+        has_moved = false;
         for wait in waits {
             let earliest = actions[&wait.other].0 + usize::from(matches!(wait.cause, WaitCause::Data(_)));
             if let Some((step, _)) = actions.get_mut(&wait.service).filter(|(step, _)| *step < earliest) {
@@ -225,7 +235,7 @@ fn port_waits(view: &dyn ReleasesView, release: &OpenRelease) -> Vec<Wait> {
         let config_ns = view.config_ns(app.id());
         let is_busy = |status: InstanceView<'_>| {
             let is_new = Some(status.instance.version_ns) >= config_ns;
-            status.killing || is_new && !status.is_healthy_or_completed
+            status.killing || (is_new && !status.is_healthy_or_completed)
         };
         app.fixed_ports().next().is_some()
             && view.missing_instances(id) > 0
@@ -239,17 +249,20 @@ fn port_waits(view: &dyn ReleasesView, release: &OpenRelease) -> Vec<Wait> {
     let mut waits = Vec::new();
     for app in &stalled {
         for other in stalled.iter().filter(|other| other.id() != app.id()) {
-            let port = port_holders(view, other.id(), app).find_map(|one| contested_port(one.app?, app));
+            let port =
+                port_holders(view, other.id(), app).find_map(|status| contested_port(status.app?, app));
             let service = app.id().to_owned();
             let other = other.id().to_owned();
-            waits.extend(port.map(|port| Wait { service, other, cause: WaitCause::Port(port) }));
+            if let Some(port) = port {
+                waits.push(Wait { service, other, cause: WaitCause::Port(port) });
+            }
         }
     }
     waits
 }
 
 impl Releases {
-    /// Ends one old instance of each service in a circle of services that wait for each other's ports.
+    /// Ends one old instance of each service in a cycle of services that wait for each other's ports.
     pub(super) fn free_swapped_ports(
         &mut self,
         view: &dyn ReleasesView,
@@ -258,17 +271,19 @@ impl Releases {
     ) {
         let now = context.now.mono;
         let waits = port_waits(view, release);
-        let in_circles: Vec<&Wait> = waits.iter().filter(|wait| circle(wait, &waits).is_some()).collect();
-        if in_circles.is_empty() {
+        let in_cycles: Vec<&Wait> = waits.iter().filter(|wait| cycle(wait, &waits).is_some()).collect();
+        if in_cycles.is_empty() {
             self.port_swaps.remove(&release.key());
             return;
         }
         if now.since(*self.port_swaps.entry(release.key()).or_insert(now)) < PORT_SEARCH_TIME {
             return;
         }
-        for wait in in_circles {
+        for wait in in_cycles {
             let holder = view.app(&wait.service).and_then(|app| port_holders(view, &wait.other, app).next());
-            context.commands.extend(holder.map(|status| Command::Kill(Arc::clone(status.instance))));
+            if let Some(status) = holder {
+                context.commands.push(Command::Kill(Arc::clone(status.instance)));
+            }
         }
     }
 }

@@ -1,23 +1,31 @@
 //! Decides what a change of a project does with each of its services.
+//!
+//! Such a change is a *release*. [`plan_release`] collects it in a [`ReleaseDraft`], and returns one command for the
+//! registry: the new versions of apps, the steps of their deployment, and an *order* that says what the release must
+//! achieve.
+//!
+//! Containers outlive their tasks, as with Docker Compose. The label [`KeptContainer`] describes them, and a new `hash` in
+//! it makes the agent create new ones. `Apply::stops_first` marks a request of `mesita compose`, which behaves as Docker
+//! Compose does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesita_api::deploy_policy::DEPLOY_POLICY;
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
     Apply, Goal, ProjectChange, Receipt, Recreate, Removal, ServiceAction, ServiceDefinition,
 };
-use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
+use mesita_api::task_labels::{ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 use mesita_definitions::{
-    Action, AppSpec, AppVersion, Apps, CLUSTER_ONLY_LABELS, GroupChanges, Instance, NewRelease, Operation,
-    Plan, ReleaseOrder, ReleaseRecord, State, check_change, ids, new_version, project_group,
+    Action, AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
+    ReleaseRecord, State, check_change, ids, new_version, project_group,
 };
 use serde_json::json;
 
+use super::container_reuse::{action_in_same_containers, has_same_containers, in_stored_containers};
 use super::containers::{is_one_off, name_of, scale_of, service_id};
 use crate::operations::{backup_warnings, check_declared_dumps};
 use crate::{ReleasesView, plan};
@@ -45,14 +53,24 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) before: Apps,
     /// All apps after the change.
     pub(super) apps: Apps,
+    /// The new versions, by app id.
     pub(super) versions: BTreeMap<String, AppVersion>,
     pub(super) order: ReleaseOrder,
+    /// What happens to each service, by its name.
     pub(super) actions: BTreeMap<String, ServiceAction>,
     pub(super) warnings: Vec<String>,
     /// The project or app whose routes each service may take, by the id of the service.
     pub(super) route_sources: BTreeMap<String, String>,
     /// The instances that a rollback leaves running.
     pub(super) survivors: Vec<Arc<Instance>>,
+}
+
+/// Which dependent services a release may restart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Followers {
+    All,
+    /// Only those that the request names.
+    Selected,
 }
 
 /// Plans a change of a project. `state` may be newer than the one that the framework has processed. The apps of an
@@ -75,25 +93,22 @@ pub fn plan_release(
     let newest = newest.max(state.groups().newest_change().map_or(0, Timestamp::nanos));
     // Versions have milliseconds, as `/v2` shows them, and are later than all existing ones.
     let version_ns = (now.nanos() / 1_000_000 * 1_000_000).max(newest + 1_000_000);
-    let (versions, actions, warnings) = Default::default();
-    let (before, order) =
-        (apps.clone(), ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() });
     let mut draft = ReleaseDraft {
         view,
         state,
         project,
         now,
         version_ns,
-        before,
+        before: apps.clone(),
         apps,
-        versions,
-        order,
-        actions,
-        warnings,
+        versions: BTreeMap::new(),
+        order: ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() },
+        actions: BTreeMap::new(),
+        warnings: Vec::new(),
         route_sources: BTreeMap::new(),
         survivors: Vec::new(),
     };
-    draft.check_turn(change)?;
+    draft.check_admission(change)?;
     match change {
         ProjectChange::Apply(apply) => draft.apply(apply)?,
         ProjectChange::Start(selection) => {
@@ -114,12 +129,15 @@ pub fn plan_release(
 }
 
 impl ReleaseDraft<'_> {
-    fn check_turn(&self, change: &ProjectChange) -> Result<(), MarathonError> {
-        let (project, record) = (self.project, self.state.projects().get(self.project));
+    /// Refuses a change of a project that does not exist, has too many open releases, or is still removing services.
+    fn check_admission(&self, change: &ProjectChange) -> Result<(), MarathonError> {
+        let project = self.project;
+        let record = self.state.projects().get(self.project);
         if !matches!(change, ProjectChange::Apply(_)) && record.is_none() && self.members().is_empty() {
             return Err(MarathonError::NotFound(format!("the cluster has no project {project}")));
         }
-        let open = record.iter().flat_map(|record| &record.releases).filter(|one| one.verdict.is_none());
+        let open =
+            record.iter().flat_map(|record| &record.releases).filter(|release| release.verdict.is_none());
         if open.count() >= MAX_OPEN_RELEASES {
             let problem =
                 format!("{project} has {MAX_OPEN_RELEASES} releases without a verdict; try again later");
@@ -166,9 +184,13 @@ impl ReleaseDraft<'_> {
         self.versions.get(id).is_some_and(|version| version.last_config_change_ns == self.version_ns)
     }
 
+    /// The members with these names, or all services.
     pub(super) fn selected(&self, names: Option<&BTreeSet<String>>) -> Vec<Arc<AppSpec>> {
         let mut members = self.members();
-        members.retain(|app| names.map_or_else(|| !is_one_off(app), |names| names.contains(name_of(app))));
+        members.retain(|app| match names {
+            Some(names) => names.contains(name_of(app)),
+            None => !is_one_off(app),
+        });
         members
     }
 
@@ -191,7 +213,7 @@ impl ReleaseDraft<'_> {
             }
             let has_failed = self.view.ended(&id).any(|ended| !ended.end.succeeded);
             let action = self.apply_service(app, service, apply, digest(&service.inputs), None);
-            if action == ServiceAction::Recreate || action == ServiceAction::Start && has_failed {
+            if action == ServiceAction::Recreate || (action == ServiceAction::Start && has_failed) {
                 replaced.push(id);
             }
         }
@@ -211,7 +233,10 @@ impl ReleaseDraft<'_> {
         }
         self.warnings.extend(check_declared_dumps(self.view, &self.services())?);
         // Docker Compose leaves the services alone that the user has not selected.
-        self.restart_followers(replaced, apply.stops_first);
+        self.restart_followers(
+            replaced,
+            if apply.stops_first { Followers::Selected } else { Followers::All },
+        );
         self.order.monitoring = self.monitoring(apply);
         self.order.probation_ms = self.probation_ms(apply);
         Ok(())
@@ -221,7 +246,8 @@ impl ReleaseDraft<'_> {
     fn read(&self, service: &ServiceDefinition) -> Result<App, MarathonError> {
         let mut app: App = serde_json::from_value(service.app.clone())
             .map_err(|error| MarathonError::BadRequest(format!("an app cannot be read: {error}")))?;
-        let (project, group) = (self.project, project_group(self.project));
+        let project = self.project;
+        let group = project_group(self.project);
         let has_labels =
             app.labels.get(PROJECT).is_some_and(|own| own == project) && app.labels.contains_key(SERVICE);
         let is_pod = self.apps.get(&app.id).is_some_and(|stored| stored.pod.is_some());
@@ -252,7 +278,7 @@ impl ReleaseDraft<'_> {
             (None, _) | (_, Recreate::Always) => true,
             (Some(stored), Recreate::IfChanged) => {
                 // The inputs of a service that was deployed through `/v2` are not known.
-                stored.kept.is_some() && kept.inputs_hash != inputs_hash
+                (stored.kept.is_some() && kept.inputs_hash != inputs_hash)
                     || !has_same_containers(&stored.definition, &app)
                     || self.has_changed_secret(&app.id)
             }
@@ -264,7 +290,8 @@ impl ReleaseDraft<'_> {
         keep_route_marks(&mut app, stored.as_deref());
         if is_recreated || kept.hash.is_empty() {
             kept.hash = digest(&format!("{} {}", app.id, self.version_ns));
-            (kept.inputs_hash, kept.restored_image) = (inputs_hash, restored_image);
+            kept.inputs_hash = inputs_hash;
+            kept.restored_image = restored_image;
             kept.volumes_generation += u64::from(is_recreated && service.renews_volumes && stored.is_some());
             kept.renews_volumes = service.renews_volumes;
             if stored.is_none() && apply.stops_first {
@@ -272,39 +299,56 @@ impl ReleaseDraft<'_> {
                 kept.volumes_generation = self.version_ns.unsigned_abs() / 1_000_000;
             }
         }
-        let keeps_others = !is_recreated
+        let mut relaunches_some = false;
+        if let Some(stored) = &stored
+            && !is_recreated
             && apply.goal != Goal::Created
-            && stored
-                .as_ref()
-                .is_some_and(|stored| self.relaunch_ended(stored, None, service.stays_completed));
+        {
+            relaunches_some = self.relaunch_ended(stored, None, service.stays_completed);
+        }
         let action = match &stored {
             None => ServiceAction::Create,
             Some(_) if is_recreated => ServiceAction::Recreate,
             Some(stored) => {
-                let is_down = !keeps_others && self.is_down(stored, service.stays_completed);
+                let is_down = !relaunches_some && self.is_down(stored, service.stays_completed);
                 action_in_same_containers(stored, &app, is_down, apply)
             }
         };
-        if !matches!(action, ServiceAction::Keep | ServiceAction::Scale) {
+        self.describe_start(&mut kept, action, service, apply);
+        if stored.as_ref().is_some_and(|stored| app.instances < scale_of(stored)) {
+            // The agents must remove the surplus containers.
+            self.order.pruned.get_or_insert_default();
+        }
+        kept.identity = service.identity.clone();
+        kept.one_off = service.one_off.clone();
+        kept.stopped_scale = None;
+        let name = self.put(app, Some(kept), action);
+        if relaunches_some && action == ServiceAction::Keep {
+            self.actions.insert(name, ServiceAction::Start);
+        }
+        action
+    }
+
+    /// Notes in the label of a service how the agents start its containers in this release.
+    fn describe_start(
+        &self,
+        kept: &mut KeptContainer,
+        action: ServiceAction,
+        service: &ServiceDefinition,
+        apply: &Apply,
+    ) {
+        if action == ServiceAction::Keep {
+            return;
+        }
+        kept.stops_first = apply.stops_first;
+        kept.is_rollback = self.order.operation == Operation::Rollback;
+        let next_second = self.now.nanos() / 1_000_000_000 + 1;
+        kept.takes_over_before = if apply.takes_over { Some(next_second) } else { None };
+        if action != ServiceAction::Scale {
             let waits_for_client = service.one_off.as_ref().is_some_and(|one_off| one_off.ends_with_client);
             kept.is_create_only = apply.goal == Goal::Created || waits_for_client;
             kept.restarts_in_parallel = false;
         }
-        if action != ServiceAction::Keep {
-            kept.stops_first = apply.stops_first;
-            kept.is_rollback = self.order.operation == Operation::Rollback;
-            kept.takes_over_before = apply.takes_over.then(|| self.now.nanos() / 1_000_000_000 + 1);
-        }
-        if stored.as_ref().is_some_and(|stored| app.instances < scale_of(stored)) {
-            self.order.pruned.get_or_insert_default();
-        }
-        (kept.identity, kept.one_off, kept.stopped_scale) =
-            (service.identity.clone(), service.one_off.clone(), None);
-        let name = self.put(app, Some(kept), action);
-        if keeps_others && action == ServiceAction::Keep {
-            self.actions.insert(name, ServiceAction::Start);
-        }
-        action
     }
 
     /// Whether an instance has an earlier value of a secret that the project stores as `PROJECT/SECRET`.
@@ -314,15 +358,16 @@ impl ReleaseDraft<'_> {
     }
 
     /// Restarts the services that follow those whose containers are replaced (`restart: true` in `depends_on`).
-    pub(super) fn restart_followers(&mut self, mut replaced: Vec<String>, only_selected: bool) {
+    pub(super) fn restart_followers(&mut self, mut replaced: Vec<String>, scope: Followers) {
         while let Some(id) = replaced.pop() {
             let followers: Vec<Arc<AppSpec>> =
                 self.apps.followers(&id).filter_map(|other| self.apps.get(other).cloned()).collect();
             for app in followers {
+                // A rollback cannot leave the instances of a follower running.
                 if self.survivors.extract_if(.., |instance| instance.app_id == app.id()).count() > 0 {
                     replaced.push(app.id().to_owned());
                 }
-                let is_excluded = only_selected && !self.order.started.contains(app.id());
+                let is_excluded = scope == Followers::Selected && !self.order.started.contains(app.id());
                 if app.instances() > 0 && !is_excluded && !self.is_renewed(app.id()) {
                     self.put(app.definition.clone(), app.kept.as_deref().cloned(), ServiceAction::Restart);
                     self.order.started.insert(app.id().to_owned());
@@ -359,17 +404,23 @@ impl ReleaseDraft<'_> {
     /// Gives an app a new version, unless nothing changes. Its tasks are replaced unless they only change in number. Returns
     /// the name of the service.
     pub(super) fn put(&mut self, mut app: App, kept: Option<KeptContainer>, action: ServiceAction) -> String {
-        app.labels.extend(kept.map(|kept| (KEPT_CONTAINER.to_owned(), json!(kept).to_string())));
+        if let Some(kept) = kept {
+            app.labels.insert(KEPT_CONTAINER.to_owned(), json!(kept).to_string());
+        }
         let keeps_tasks = matches!(action, ServiceAction::Keep | ServiceAction::Scale | ServiceAction::Stop);
         let is_same = self.apps.get(&app.id).is_some_and(|stored| stored.definition == app);
-        let (id, definition, spec) = (app.id.clone(), json!(app).to_string().into_bytes(), AppSpec::new(app));
+        let id = app.id.clone();
+        let definition = json!(app).to_string().into_bytes();
+        let spec = AppSpec::new(app);
         let name = name_of(&spec).to_owned();
         self.actions.insert(name.clone(), action);
         if keeps_tasks && is_same {
             return name;
         }
-        let stored = self.state.apps().get(&id).filter(|_| keeps_tasks);
-        let config_ns = stored.map_or(self.version_ns, |entry| entry.current.last_config_change_ns);
+        let config_ns = match self.state.apps().get(&id) {
+            Some(entry) if keeps_tasks => entry.current.last_config_change_ns,
+            _ => self.version_ns,
+        };
         self.versions.insert(id.clone(), new_version(id.clone(), definition, self.version_ns, config_ns));
         self.apps.insert(id, Arc::new(spec));
         name
@@ -379,8 +430,10 @@ impl ReleaseDraft<'_> {
     pub(super) fn relabel(&mut self, app: &AppSpec, name: &str, value: Option<String>) {
         let id = app.id().to_owned();
         let mut definition = app.definition.clone();
-        definition.labels.remove(name);
-        definition.labels.extend(value.map(|value| (name.to_owned(), value)));
+        match value {
+            Some(value) => definition.labels.insert(name.to_owned(), value),
+            None => definition.labels.remove(name),
+        };
         let latest = self.versions.get(&id).or_else(|| Some(&self.state.apps().get(&id)?.current));
         let config_ns = latest.map_or(self.version_ns, |version| version.last_config_change_ns);
         let encoded = json!(definition).to_string().into_bytes();
@@ -428,8 +481,8 @@ impl ReleaseDraft<'_> {
         let changed = self.versions.keys().map(String::as_str);
         check_change(&self.apps, groups, changed, std::iter::empty()).map_err(MarathonError::Invalid)?;
         self.order.changes = self.changes();
-        let (number, definitions) =
-            (self.state.projects().next_number(self.project), self.restorable_definitions());
+        let number = self.state.projects().next_number(self.project);
+        let definitions = self.restorable_definitions();
         let mut postponed = self.postpone_surplus_replicas(number);
         if !acts_as_compose {
             postponed.extend(self.postpone_removals(number));
@@ -445,8 +498,11 @@ impl ReleaseDraft<'_> {
             ..ReleaseRecord::default()
         };
         let version = Timestamp::from_nanos(self.version_ns);
-        let kept_tasks =
-            self.survivors.iter().map(|one| (one.instance_id.clone(), one.task_id.clone())).collect();
+        let kept_tasks = self
+            .survivors
+            .iter()
+            .map(|instance| (instance.instance_id.clone(), instance.task_id.clone()))
+            .collect();
         let plan = Plan {
             deployment_id: deployment_id.clone(),
             version,
@@ -474,40 +530,12 @@ impl ReleaseDraft<'_> {
     }
 }
 
-/// The stored definition of a service, with the number of instances and the dependencies of a new one.
-fn in_stored_containers(new: &App, stored: &AppSpec) -> App {
-    let mut app = App { instances: new.instances, ..stored.definition.clone() };
-    app.labels.remove(DEPENDS_ON);
-    if let Some(needed) = new.labels.get(DEPENDS_ON) {
-        app.labels.insert(DEPENDS_ON.to_owned(), needed.clone());
-    }
-    // The number of replicas with an identity is in their policy.
-    if let (Some(_), Some(policy)) = (&stored.replica, new.labels.get(DEPLOY_POLICY)) {
-        app.labels.insert(DEPLOY_POLICY.to_owned(), policy.clone());
-    }
-    app
-}
-
 /// Only the cluster sets these labels. A service that is applied keeps the routes that it has taken, and is no longer leaving.
 fn keep_route_marks(app: &mut App, stored: Option<&AppSpec>) {
     app.labels.remove(REMOVED_BY_RELEASE);
     app.labels.remove(ROUTES_TAKEN_AT);
     if let Some(time) = stored.and_then(|stored| stored.definition.labels.get(ROUTES_TAKEN_AT)) {
         app.labels.insert(ROUTES_TAKEN_AT.to_owned(), time.clone());
-    }
-}
-
-fn action_in_same_containers(stored: &AppSpec, app: &App, is_down: bool, apply: &Apply) -> ServiceAction {
-    let before = &stored.definition;
-    if app.instances > 0 && is_down {
-        ServiceAction::Start
-    } else if !apply.stops_first && app.instances > 0 && (before.cpus, before.mem) != (app.cpus, app.mem) {
-        // Only a new task has other resources.
-        ServiceAction::Restart
-    } else if scale_of(stored) != app.instances {
-        ServiceAction::Scale
-    } else {
-        ServiceAction::Keep
     }
 }
 
@@ -521,18 +549,6 @@ fn check_name(project: &str) -> Result<(), MarathonError> {
     Err(MarathonError::BadRequest(format!(
         "the project name {project:?} is not valid: use lower-case letters, digits, `-` and `_`, with a letter or digit first"
     )))
-}
-
-/// Whether the containers of one definition can serve the other. Their number, what they wait for, and what is set aside for
-/// them are no part of a container.
-fn has_same_containers(stored: &App, app: &App) -> bool {
-    let essence = |one: &App| {
-        let generated_ports = stored.generated_ports.clone();
-        let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
-        essence.labels.retain(|name, _| !CLUSTER_ONLY_LABELS.contains(&name.as_str()));
-        essence
-    };
-    essence(stored) == essence(app)
 }
 
 /// A number that follows from a text, in hexadecimal digits (FNV-1a with 128 bits).

@@ -52,7 +52,7 @@ impl ReleaseDraft<'_> {
                 others.flat_map(|one| common_ports(app, one).into_iter().map(|port| (Arc::clone(one), port)));
             for (holder, port) in uses.collect::<Vec<_>>() {
                 let is_proxied = is_on_all_machines(app, port) || is_on_all_machines(&holder, port);
-                if !self.keeps_ports(&holder) || hosts.len() != 1 && !is_proxied {
+                if !self.keeps_ports(&holder) || (hosts.len() != 1 && !is_proxied) {
                     continue;
                 }
                 if !self.had_conflict(app, &holder, port) {
@@ -75,6 +75,7 @@ impl ReleaseDraft<'_> {
         let is_started = self.order.started.contains(app.id())
             && self.actions.get(name_of(app)) != Some(&ServiceAction::Keep);
         let has_ended = !is_started && self.view.ended(app.id()).count() >= app.instances();
+        // Another service waits for its completion, so it has the port only for a moment.
         let is_one_shot = self.services().iter().flat_map(|other| &other.depends_on).any(|dependency| {
             dependency.app_id == app.id() && dependency.condition == DependencyCondition::Completed
         });
@@ -87,20 +88,21 @@ impl ReleaseDraft<'_> {
         before.is_some_and(|app| published_ports(app).any(|own| own.number == port))
     }
 
+    /// Whether both apps asked for a port before the release. Such an old conflict refuses no release.
     fn had_conflict(&self, one: &AppSpec, other: &AppSpec, port: u32) -> bool {
         let before = |app: &AppSpec| self.before.get(app.id()).filter(|app| is_meant_to_run(app));
-        before(one).zip(before(other)).is_some_and(|(one, other)| common_ports(one, other).contains(&port))
+        let Some(one) = before(one) else { return false };
+        let Some(other) = before(other) else { return false };
+        common_ports(one, other).contains(&port)
     }
 
     fn port_refusal(&self, app: &AppSpec, holder: &AppSpec, port: u32) -> String {
         let is_left_out =
             project_of(holder) == Some(self.project) && !self.order.started.contains(holder.id());
-        let remedy = match is_left_out {
-            true => format!(
-                "choose another port, or deploy with `--remove-orphans` if {} replaces it",
-                name_of(app)
-            ),
-            false => "choose another port, or stop that service".to_owned(),
+        let remedy = if is_left_out {
+            format!("choose another port, or deploy with `--remove-orphans` if {} replaces it", name_of(app))
+        } else {
+            "choose another port, or stop that service".to_owned()
         };
         let holder = described(holder, self.project);
         format!("{} cannot publish port {port}, because {holder} has it; {remedy}", name_of(app))

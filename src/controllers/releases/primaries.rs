@@ -1,7 +1,7 @@
 //! Holds the success of a release back until each of its services with `primary` has exactly one.
 //!
-//! Healthy replicas may still be electing, so they get [`election_timeout`]. And the last one may not have reported its role yet,
-//! so the result must stand for one round of the checks.
+//! Healthy replicas may still be electing, so they get [`election_timeout`]. And the last one may not have reported its
+//! role yet, so the result must stand for one round of the checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,7 +78,8 @@ impl Releases {
             return Some(service_failure(app, format!("after {} s, {problem}", timeout.as_secs())));
         }
         let elected = now.since(*clock.elected_since.get_or_insert(now));
-        verdict.filter(|_| services.values().all(|app| elected >= time_for_reports(view, app, release)))
+        let is_settled = services.values().all(|app| elected >= time_for_reports(view, app, release));
+        if is_settled { verdict } else { None }
     }
 }
 
@@ -87,10 +88,12 @@ fn time_for_reports(view: &dyn AppsView, app: &AppSpec, release: &OpenRelease) -
     let mut replicas = replicas_of(view, app.id());
     replicas.retain(|replica| replica.instances() > 0);
     let mut statuses = replicas.iter().flat_map(|replica| view.statuses(replica.id()));
-    let has_new_task = statuses.any(|one| one.started.is_none_or(|time| time.nanos() >= release.time_ns));
-    let Some(check) = app.definition.check.as_ref().filter(|_| has_new_task) else {
+    let has_new_task =
+        statuses.any(|status| status.started.is_none_or(|time| time.nanos() >= release.time_ns));
+    if !has_new_task {
         return Duration::ZERO;
-    };
+    }
+    let Some(check) = &app.definition.check else { return Duration::ZERO };
     let mut seconds = check.interval_seconds;
     if replicas.iter().any(|replica| role_of(view, replica.id()).is_none()) {
         seconds += check.timeout_seconds;

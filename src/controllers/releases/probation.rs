@@ -34,18 +34,25 @@ pub(super) struct Probation {
 impl ReleaseDraft<'_> {
     /// The services on probation, each with its time. Monitoring is stricter, and takes its place.
     pub(super) fn probation_ms(&self, apply: &Apply) -> Option<BTreeMap<String, u64>> {
-        let min_run_ms = apply.min_run_ms.filter(|_| self.order.monitoring.is_none())?;
-        let periods = self.services().into_iter().filter_map(|app| {
-            let id = self.order.started.get(app.id())?;
+        if self.order.monitoring.is_some() {
+            return None;
+        }
+        let min_run_ms = apply.min_run_ms?;
+        let mut periods = BTreeMap::new();
+        for app in self.services() {
+            let Some(id) = self.order.started.get(app.id()) else { continue };
             let completed = self.view.ended(id).filter(|ended| ended.end.succeeded).count();
-            // Nothing in its definition says that it ends again: a server, too, may have exited with 0.
-            if self.view.app(id).is_some_and(|before| completed > 0 && completed == before.instances()) {
-                return Some((id.clone(), MAX_RERUN_WAIT_MS));
-            }
+            let has_completed =
+                completed > 0 && self.view.app(id).is_some_and(|before| completed == before.instances());
             let is_unproven = app.health_checks.is_empty() && self.versions.contains_key(id);
-            (is_unproven && min_run_ms > 0).then(|| (id.clone(), min_run_ms))
-        });
-        Some(periods.collect())
+            if has_completed {
+                // The release waits a limited time for it to complete again. It may never do so: a server, too, can exit with 0.
+                periods.insert(id.clone(), MAX_RERUN_WAIT_MS);
+            } else if is_unproven && min_run_ms > 0 {
+                periods.insert(id.clone(), min_run_ms);
+            }
+        }
+        Some(periods)
     }
 }
 
@@ -81,7 +88,10 @@ impl Probation {
             }
         }
         if !all_run {
-            return blocked(view, release, now).filter(|_| now.mono.since(self.opened) >= BLOCKED_GRACE);
+            if now.mono.since(self.opened) < BLOCKED_GRACE {
+                return None;
+            }
+            return blocked(view, release, now);
         }
         for (id, period_ms) in periods_ms {
             let least =
@@ -89,11 +99,14 @@ impl Probation {
             let period = Duration::from_millis(*period_ms).max(least);
             let running = view.statuses(id).filter(|status| status.instance.end.is_none());
             let last_start = running.map(|status| status.running_since.unwrap_or(self.opened)).max();
-            self.end =
-                self.end.max(last_start.map(|start| start.after(period)).filter(|end| *end > now.mono));
+            if let Some(start) = last_start
+                && start.after(period) > now.mono
+            {
+                self.end = self.end.max(Some(start.after(period)));
+            }
         }
         self.ends_when_all_ran = ends;
-        self.end.is_none().then_some(Verdict::Succeeded)
+        if self.end.is_some() { None } else { Some(Verdict::Succeeded) }
     }
 }
 
@@ -107,8 +120,12 @@ fn end_counts<'a>(
 
 /// The failure of a service that cannot start until the user acts.
 fn blocked(view: &dyn ReleasesView, release: &OpenRelease, now: Now) -> Option<Verdict> {
-    release.order.started.iter().filter(|id| !has_reached(view, id, release.order.goal, now)).find_map(|id| {
-        let reason = view.blocked(id, now.mono)?;
-        Some(Verdict::Failed(app_failure(view, id, None, FailureCause::NotStarted, reason)))
-    })
+    for id in &release.order.started {
+        if !has_reached(view, id, release.order.goal, now)
+            && let Some(reason) = view.blocked(id, now.mono)
+        {
+            return Some(Verdict::Failed(app_failure(view, id, None, FailureCause::NotStarted, reason)));
+        }
+    }
+    None
 }

@@ -1,4 +1,11 @@
 //! Follows the open releases until each has a verdict, and ends one-off tasks whose clients are gone.
+//!
+//! A *release* is one change of a project, and its *verdict* says that it has succeeded, has failed or is superseded.
+//! [`Releases::advance`] takes the verdict that the tasks justify through a row of gates. Each may hold a success back
+//! (`None`) or turn it into a failure: monitoring, the end of surplus replicas, the election of primaries, the end of
+//! renamed services, and pruning.
+//!
+//! A *one-off task* is that of `mesita run`. Its client renews a lease, and the task ends when the lease does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +33,9 @@ use crate::{AppsView, Context, ReleasesView, plan};
 /// Interval at which the framework looks at unfinished work of projects even if nothing happens.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The path of the group of a project, such as `/shop`, and the number of a release.
+type ReleaseKey = (String, u64);
+
 /// A release without a verdict.
 #[derive(Clone, Debug)]
 pub struct OpenRelease {
@@ -40,35 +50,35 @@ pub struct OpenRelease {
 #[derive(Debug, Default)]
 pub struct Releases {
     /// The open releases, without those whose verdict the framework has proposed.
-    open: BTreeMap<(String, u64), Arc<OpenRelease>>,
+    open: BTreeMap<ReleaseKey, Arc<OpenRelease>>,
     /// The apps of one-off tasks, each with the end of its lease. `None` until the framework has looked at it.
     one_offs: BTreeMap<String, Option<Mono>>,
     pub(super) pruning: Pruning,
     /// The clocks of the open releases that are monitored.
-    pub(super) clocks: BTreeMap<(String, u64), MonitorClock>,
+    pub(super) clocks: BTreeMap<ReleaseKey, MonitorClock>,
     /// The time for which each open release has waited for old instances.
-    pub(super) grace_times: BTreeMap<(String, u64), GraceTime>,
-    probations: BTreeMap<(String, u64), Probation>,
+    pub(super) grace_times: BTreeMap<ReleaseKey, GraceTime>,
+    probations: BTreeMap<ReleaseKey, Probation>,
     /// Since when the services that a release has yet to remove run beside healthy successors.
-    pub(super) overlaps: BTreeMap<(String, u64), Mono>,
+    pub(super) overlaps: BTreeMap<ReleaseKey, Mono>,
     /// The open releases that end surplus replicas.
-    pub(super) removals: BTreeMap<(String, u64), RemovalClock>,
+    pub(super) removals: BTreeMap<ReleaseKey, RemovalClock>,
     /// The open releases that wait for primaries.
-    pub(super) elections: BTreeMap<(String, u64), ElectionClock>,
+    pub(super) elections: BTreeMap<ReleaseKey, ElectionClock>,
     /// Since when services of a release wait for each other's ports.
-    pub(super) port_swaps: BTreeMap<(String, u64), Mono>,
+    pub(super) port_swaps: BTreeMap<ReleaseKey, Mono>,
     /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
     /// gets this number first, the framework decides again.
-    rollbacks: BTreeMap<(String, u64), u64>,
+    rollbacks: BTreeMap<ReleaseKey, u64>,
     /// The failed releases for whose rollback the framework has asked the agents. A new leader asks again.
-    rollback_checks: BTreeMap<(String, u64), RollbackCheck>,
+    rollback_checks: BTreeMap<ReleaseKey, RollbackCheck>,
     needs_check: bool,
     next_check: Option<Mono>,
 }
 
 impl OpenRelease {
     /// The group of its project, and its number.
-    pub(super) fn key(&self) -> (String, u64) {
+    pub(super) fn key(&self) -> ReleaseKey {
         (project_group(&self.project), self.number)
     }
 }
@@ -114,9 +124,8 @@ impl Releases {
         let kept = after.filter(|app| app.kept.is_some()).map_or(0, scale_of);
         // So does a rollback that keeps a container, whose name the failed successor still has.
         let is_rollback = after.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.is_rollback));
-        if let Some(group) =
-            ids::parent(id).filter(|_| before.is_some_and(|app| is_rollback || kept < scale_of(app)))
-        {
+        let leaves_containers = before.is_some_and(|app| is_rollback || kept < scale_of(app));
+        if leaves_containers && let Some(group) = ids::parent(id) {
             self.pruning.request(group);
         }
     }
@@ -140,7 +149,8 @@ impl Releases {
                     self.rollback_checks.remove(&key);
                     self.grace_times.remove(&key);
                 } else if release.number > known {
-                    let (project, order) = (record.name.clone(), ReleaseOrder::of(release));
+                    let project = record.name.clone();
+                    let order = ReleaseOrder::of(release);
                     let open = Arc::new(OpenRelease {
                         project,
                         number: release.number,
@@ -164,7 +174,10 @@ impl Releases {
     /// Begins a check, if one is due. Each returned release needs [`Releases::advance`], and then [`Releases::end_check`] follows.
     pub fn begin_check(&mut self, state: &State, now: Mono) -> Option<Vec<Arc<OpenRelease>>> {
         let is_due = std::mem::take(&mut self.needs_check) || self.next_check.is_some_and(|at| at <= now);
-        let undecided = is_due.then(|| self.undecided_releases(state))?;
+        if !is_due {
+            return None;
+        }
+        let undecided = self.undecided_releases(state);
         let kept = undecided.iter().filter_map(|release| self.probations.remove_entry(&release.key()));
         self.probations = kept.collect();
         Some(undecided)
@@ -215,14 +228,18 @@ impl Releases {
         let now = context.now.mono;
         self.pruning.prune_requested(view, context, |group| self.open.keys().all(|(busy, _)| busy != group));
         self.end_one_offs(view, context);
-        let soon = (!self.open.is_empty() || !self.one_offs.is_empty()).then(|| now.after(CHECK_INTERVAL));
-        let ends = self.probations.values().filter_map(|probation| probation.end);
-        self.next_check = ends.chain(soon).chain(self.pruning.next_attempt(now)).min();
+        let mut deadlines: Vec<Mono> =
+            self.probations.values().filter_map(|probation| probation.end).collect();
+        deadlines.extend(self.pruning.next_attempt(now));
+        if !self.open.is_empty() || !self.one_offs.is_empty() {
+            deadlines.push(now.after(CHECK_INTERVAL));
+        }
+        self.next_check = deadlines.into_iter().min();
     }
 
     /// The open releases, without those that wait for the record of their rollback.
     pub fn undecided_releases(&self, state: &State) -> Vec<Arc<OpenRelease>> {
-        let is_undecided = |(key, release): &(&(String, u64), &Arc<OpenRelease>)| {
+        let is_undecided = |(key, release): &(&ReleaseKey, &Arc<OpenRelease>)| {
             let next = state.projects().next_number(&release.project);
             self.rollbacks.get(*key).is_none_or(|rollback| *rollback < next)
         };
@@ -244,6 +261,7 @@ impl Releases {
             && failure.cause != FailureCause::NotRemoved
         {
             let checked = match self.rollback_checks.get(&release.key()) {
+                // The agents have not answered yet.
                 Some(RollbackCheck { verdict: None, .. }) => return,
                 Some(check) => check.verdict.as_ref(),
                 None => None,
@@ -258,6 +276,7 @@ impl Releases {
                     self.rollbacks.insert((group, *number), rollback);
                     return;
                 }
+                // The failure is recorded below.
                 Ok(RollbackStep::Unwanted) => {}
                 Err(problem) => failure.message.push_str(&format!("; it is not rolled back: {problem}")),
             }
@@ -294,16 +313,17 @@ impl Releases {
             if self.one_offs.get(&id) == Some(&None) {
                 self.renew_lease(&id, now.mono);
             }
-            let (Some(app), Some(group)) = (view.app(&id), ids::parent(&id)) else { continue };
+            let Some(app) = view.app(&id) else { continue };
+            let Some(group) = ids::parent(&id) else { continue };
             let one_off = app.kept.as_ref().and_then(|kept| kept.one_off.as_ref());
             let has_client = one_off.is_none_or(|one_off| one_off.ends_with_client);
             let is_abandoned = has_client && self.one_offs[&id].is_some_and(|end| end <= now.mono);
             let has_run = !is_create_only(app)
-                && view.ended(&id).any(|one| Some(one.instance.version_ns) >= view.config_ns(&id));
+                && view.ended(&id).any(|status| Some(status.instance.version_ns) >= view.config_ns(&id));
             let is_stopped = app.instances() == 0 && view.statuses(&id).next().is_none();
             let is_awaited = self.of_group(group).any(|release| release.order.started.contains(&id));
             // A client of `/v2` removes its app itself.
-            if is_abandoned || (has_run || is_stopped) && !is_awaited && one_off.is_some() {
+            if is_abandoned || ((has_run || is_stopped) && !is_awaited && one_off.is_some()) {
                 removed.push(id);
             }
         }

@@ -1,4 +1,7 @@
 //! Has agents remove the containers, networks and volumes that a project no longer needs.
+//!
+//! A *round* asks all agents that have run the project, and repeats the request to each until it answers or the time is over. A
+//! release (a change of the project) waits for its round, and fails if something stays. Other rounds follow requests to `/v2`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,6 +39,7 @@ struct Round {
     release: Option<u64>,
     /// The apps that it stops.
     stopped: BTreeSet<String>,
+    /// Whether the networks of the project go, too.
     networks: bool,
     leftovers: Leftovers,
     /// The agents that have not done it yet, each with the time of the next attempt. `None` while one is under way.
@@ -79,7 +83,8 @@ impl Pruning {
         if round.problems.is_empty() {
             return Some(Verdict::Succeeded);
         }
-        let (cause, message) = (FailureCause::NotRemoved, round.problems.join("; "));
+        let cause = FailureCause::NotRemoved;
+        let message = round.problems.join("; ");
         Some(Verdict::Failed(ReleaseFailure {
             service: String::new(),
             container: None,
@@ -98,7 +103,8 @@ impl Pruning {
     ) {
         let now = context.now;
         for group in self.requested.clone() {
-            let is_ending = |id: &str| view.statuses(id).any(|one| one.killing || view.app(id).is_none());
+            let is_ending =
+                |id: &str| view.statuses(id).any(|status| status.killing || view.app(id).is_none());
             if is_idle(&group) && !view.apps_in(&group).any(is_ending) {
                 self.begin_round(view, &group, None, now.mono);
             }
@@ -142,18 +148,28 @@ impl Pruning {
         let removes_volumes = round.leftovers.all_volumes || !round.leftovers.volumes.is_empty();
         // A backup would store what the removal has left so far.
         if removes_volumes && takes_snapshot_in(view, &round.group) {
-            round.agents.values_mut().flatten().for_each(|at| *at = now.after(RETRY_INTERVAL));
+            for at in round.agents.values_mut().flatten() {
+                *at = now.after(RETRY_INTERVAL);
+            }
             round.deadline = now.after(ANSWER_TIMEOUT);
             return;
         }
-        let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
-        let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
+        let mut due = Vec::new();
+        for (agent_id, next_attempt) in &mut round.agents {
+            if next_attempt.is_some_and(|at| at <= now) {
+                *next_attempt = None;
+                due.push(agent_id.clone());
+            }
+        }
         let stopped = round.stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);
         let stopped: BTreeSet<String> = stopped.map(|app| name_of(app).to_owned()).collect();
         for agent_id in due {
-            let (spared, mut leftovers) = (spared_volumes(view, &agent_id), round.leftovers.clone());
+            // These copies may have writes that no other copy has.
+            let spared = spared_volumes(view, &agent_id);
+            let mut leftovers = round.leftovers.clone();
             leftovers.volumes.retain(|name| !spared.contains(&name));
             leftovers.all_volumes &= spared.is_empty();
+            // The project has a record and the framework an id, because this agent has run its tasks.
             let request = Prune {
                 project: project_record(view, &round.group)
                     .map(|record| record.name.clone())
@@ -201,6 +217,7 @@ impl Releases {
     }
 }
 
+/// For each service of a project, the highest number of a container that must stay.
 fn kept_containers(view: &dyn AppsView, group: &str) -> BTreeMap<String, u32> {
     let apps = view.apps_in(group).filter_map(|id| view.app(id)).filter(|app| !is_one_off(app));
     let highest = apps.map(|app| {

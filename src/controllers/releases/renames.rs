@@ -43,12 +43,15 @@ impl ReleaseDraft<'_> {
     /// Keeps the removed services until the others are healthy, if one of them hands a route over. Returns the ids of those that
     /// stay. All stay that can, because the one with the route may need them.
     pub(super) fn postpone_removals(&mut self, number: u64) -> BTreeSet<String> {
+        if !matches!(self.order.goal, Goal::Healthy | Goal::Settled) {
+            return BTreeSet::new();
+        }
         let mut postponed: Vec<Arc<AppSpec>> = Vec::new();
         let services = self.started_services();
         let removed = self.order.removed.iter().filter_map(|id| self.before.get(id));
         let running = removed.filter(|old| self.view.live_instances(old.id()).next().is_some());
         let mut hands_over = false;
-        for old in running.filter(|_| matches!(self.order.goal, Goal::Healthy | Goal::Settled)) {
+        for old in running {
             // The replicas of a service that stays have no successors.
             if services.iter().any(|new| service_id(new) == service_id(old)) {
                 continue;
@@ -65,6 +68,7 @@ impl ReleaseDraft<'_> {
                     name_of(old),
                     name_of(successor)
                 )),
+                // It ends first, and hands no route over whose requests could fail.
                 (Some(_), None) => {}
             }
         }
@@ -83,11 +87,11 @@ impl ReleaseDraft<'_> {
             let runs_beside = self.view.statuses(new.id()).any(|status| {
                 !status.is_over && status.app.is_some_and(|running| contested(old, running).is_some())
             });
-            if let Some(thing) = contested(old, new).filter(|_| !runs_beside) {
+            if !runs_beside && let Some(thing) = contested(old, new) {
                 return Some(format!("{} and {} both use {thing}", name_of(old), name_of(new)));
             }
         }
-        (!self.has_room_for(services)).then(|| "no machine has room for both".to_owned())
+        if self.has_room_for(services) { None } else { Some("no machine has room for both".to_owned()) }
     }
 
     /// Whether the services get their missing instances while all present ones run.

@@ -1,4 +1,8 @@
 //! Returns a project to the definitions of an earlier release: at the request of a user, or because a release has failed.
+//!
+//! A *release* is one change of a project, and a rollback is a new release. [`ReleaseDraft::roll_back`] plans it, and
+//! [`roll_back_failure`] proposes it after a failure. *Survivors* are instances that the later releases have not replaced;
+//! they run on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +21,7 @@ use serde_json::json;
 use super::containers::{name_of, scale_of};
 use super::history::{differences, recorded_services};
 use super::inputs::{InputsVerdict, restored_image, restored_services};
-use super::planning::{PlannedRelease, ReleaseDraft, plan_release};
+use super::planning::{Followers, PlannedRelease, ReleaseDraft, plan_release};
 use super::progress::OpenRelease;
 use crate::Context;
 use crate::command::{Command, Proposal, RollbackInputs};
@@ -46,17 +50,35 @@ pub(super) enum RollbackStep {
     Proposed(u64),
 }
 
+/// Why a failed release stays, although it asks for a rollback.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RollbackError {
+    #[error("no release has succeeded so far")]
+    NoSuccess,
+    #[error(transparent)]
+    UnreadableRecord(#[from] serde_json::Error),
+    #[error("the services have the definitions of release {0} already")]
+    NothingToUndo(u64),
+    #[error("{0}")]
+    PlanRefused(MarathonError),
+    #[error("release {release} cannot run: {problem}")]
+    InputsUnavailable { release: u64, problem: String },
+}
+
 impl<'a> ReleaseDraft<'a> {
     /// Gives each service the definition that it had after a release, and removes the services that came later.
     pub(super) fn roll_back(&mut self, rollback: &Rollback) -> Result<(), MarathonError> {
         let target = self.rollback_target(rollback.release)?;
         let services = recorded_services(target).map_err(|error| {
-            let (number, project) = (target.number, self.project);
+            let number = target.number;
+            let project = self.project;
             MarathonError::BadRequest(format!("the release {number} of {project} cannot be read: {error}"))
         })?;
-        (self.order.operation, self.order.goal) = (Operation::Rollback, Goal::Settled);
+        self.order.operation = Operation::Rollback;
+        self.order.goal = Goal::Settled;
         self.order.restores = Some(target.number);
-        let (mut replaced, mut monitoring) = (Vec::new(), Monitoring::default());
+        let mut replaced = Vec::new();
+        let mut monitoring = Monitoring::default();
         for service in &services {
             let action = self.restore(service, target.number)?;
             if action == ServiceAction::Recreate {
@@ -66,10 +88,11 @@ impl<'a> ReleaseDraft<'a> {
                 self.warn_of_mounts(service);
             }
             if action != ServiceAction::Keep {
+                // The service must become healthy, but need not prove that for a period.
                 monitoring.periods_ms.insert(service.id().to_owned(), 0);
             }
         }
-        self.restart_followers(replaced, false);
+        self.restart_followers(replaced, Followers::All);
         let restored: BTreeSet<&str> = services.iter().map(AppSpec::id).collect();
         for app in self.selected(None).iter().filter(|app| !restored.contains(app.id())) {
             self.remove(app);
@@ -79,9 +102,12 @@ impl<'a> ReleaseDraft<'a> {
     }
 
     fn rollback_target(&self, number: Option<u64>) -> Result<&'a ReleaseRecord, MarathonError> {
-        let (project, projects) = (self.project, self.state.projects());
+        let project = self.project;
+        let projects = self.state.projects();
         let found = match number {
-            Some(number) => projects.release(project, number).filter(|one| !one.definitions.is_empty()),
+            Some(number) => {
+                projects.release(project, number).filter(|release| !release.definitions.is_empty())
+            }
             None => projects.previous_release(project),
         };
         found.ok_or_else(|| {
@@ -90,9 +116,10 @@ impl<'a> ReleaseDraft<'a> {
                 Some(number) => format!("the cluster has no definitions of a release {number} of {project}"),
                 None => format!("{project} has no earlier release that has succeeded"),
             };
-            MarathonError::NotFound(match kept.is_empty() {
-                true => problem,
-                false => format!("{problem}; it can return to {}", kept.join(", ")),
+            MarathonError::NotFound(if kept.is_empty() {
+                problem
+            } else {
+                format!("{problem}; it can return to {}", kept.join(", "))
             })
         })
     }
@@ -103,7 +130,7 @@ impl<'a> ReleaseDraft<'a> {
         let app = self.apps.assign_service_ports(app).map_err(MarathonError::Invalid)?;
         let recorded = service.kept.as_deref().cloned().unwrap_or_default();
         let mut identity = recorded.identity;
-        // An earlier migration may refuse the schema that a later one has left. That must not keep the services down.
+        // An earlier database migration may refuse the schema that a later one has left. That must not keep the services down.
         let awaited = service.depends_on.iter().filter(|one| one.condition == DependencyCondition::Completed);
         identity.extras.optional_dependencies.extend(awaited.map(|one| one.app_id.clone()));
         let image = restored_image(self.state, self.project, release, service);
@@ -117,7 +144,9 @@ impl<'a> ReleaseDraft<'a> {
     /// Leaves the healthy instances of a restored service running that later releases have not replaced. Returns their number.
     fn keep_survivors(&mut self, recorded: &AppSpec) -> usize {
         let Some(restored) = self.apps.get(recorded.id()).cloned() else { return 0 };
-        let Some((old, new)) = recorded.kept.as_deref().zip(restored.kept.as_deref()) else { return 0 };
+        let Some(old) = recorded.kept.as_deref() else { return 0 };
+        let Some(new) = restored.kept.as_deref() else { return 0 };
+        // Masters learned to keep instances in the same version in which they learned the records of copies.
         if !self.view.has_copy_records()
             || old.volumes_generation != new.volumes_generation
             || self.has_changed_secret(recorded.id())
@@ -130,7 +159,7 @@ impl<'a> ReleaseDraft<'a> {
         let before = self.survivors.len();
         for status in self.view.statuses(recorded.id()) {
             // A new leader has not checked the health yet. The verdict on the rollback waits for that.
-            let is_sound = status.is_probed
+            let is_sound = status.keeps_running
                 && status.health != Health::Unhealthy
                 && status.instance.started_ns.is_some();
             if is_sound && status.app.map(essence) == Some(essence(recorded)) {
@@ -151,7 +180,8 @@ impl<'a> ReleaseDraft<'a> {
         let paths = volumes.filter_map(|volume| volume.host_path.as_deref());
         let paths: Vec<&str> = paths.filter(|path| SnapshotPath::parse(path).is_none()).collect();
         if !paths.is_empty() {
-            let (name, paths) = (name_of(service), paths.join(", "));
+            let name = name_of(service);
+            let paths = paths.join(", ");
             self.warnings
                 .push(format!("{name} mounts {paths} from its machine, which a rollback does not change"));
         }
@@ -170,32 +200,32 @@ pub(super) fn roll_back_failure(
     release: &OpenRelease,
     failure: &ReleaseFailure,
     checked: Option<&InputsVerdict>,
-) -> Result<RollbackStep, String> {
+) -> Result<RollbackStep, RollbackError> {
     let now = context.now;
     let Some(monitoring) = release.order.monitoring.as_ref().filter(|one| one.rolls_back) else {
         return Ok(RollbackStep::Unwanted);
     };
     let group = project_group(&release.project);
-    let objects = |app: &AppSpec| {
+    let forbids_rollback = |app: &AppSpec| {
         let is_its_replica = app.replica.as_ref().is_some_and(|replica| replica.service == failure.service);
         (name_of(app) == failure.service || is_its_replica)
             && wants_rollback(&app.definition.labels) == Some(false)
     };
-    if !monitoring.ignores_labels && view.apps_in(&group).filter_map(|id| view.app(id)).any(objects) {
+    if !monitoring.ignores_labels && view.apps_in(&group).filter_map(|id| view.app(id)).any(forbids_rollback)
+    {
         return Ok(RollbackStep::Unwanted);
     }
-    let target =
-        view.state().projects().last_success(&release.project).ok_or("no release has succeeded so far")?;
-    let services = recorded_services(target).map_err(|error| error.to_string())?;
+    let target = view.state().projects().last_success(&release.project).ok_or(RollbackError::NoSuccess)?;
+    let services = recorded_services(target)?;
     let is_same =
         |old: &AppSpec| view.stored_apps().get(old.id()).is_some_and(|new| differences(old, new).is_empty());
     if services.iter().all(is_same) && release.order.started.len() <= services.len() {
-        return Err(format!("the services have the definitions of release {} already", target.number));
+        return Err(RollbackError::NothingToUndo(target.number));
     }
     let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
     let id = context.rng.uuid().to_string();
     let planned = plan_release(view, view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
-    let PlannedRelease { mut plan, receipt } = planned.map_err(|error| error.to_string())?;
+    let PlannedRelease { mut plan, receipt } = planned.map_err(RollbackError::PlanRefused)?;
     let mut failure = failure.clone();
     match checked {
         None => {
@@ -207,10 +237,14 @@ pub(super) fn roll_back_failure(
                 return Ok(RollbackStep::Checking);
             }
         }
+        // The agents have all that the rollback needs.
         Some(InputsVerdict::Complete) => {}
         Some(InputsVerdict::Unchecked(warning)) => failure.message.push_str(&format!("; {warning}")),
         Some(InputsVerdict::Unanswered(problem) | InputsVerdict::Missing(problem)) => {
-            return Err(format!("release {} cannot run: {problem}", target.number));
+            return Err(RollbackError::InputsUnavailable {
+                release: target.number,
+                problem: problem.clone(),
+            });
         }
     }
     if let Some(new) = &mut plan.release {

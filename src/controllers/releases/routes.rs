@@ -1,4 +1,8 @@
-//! Refuses a release that would not get the routes that it asks for.
+//! Refuses a release (a change of a project) that would not get the ingress routes that it asks for.
+//!
+//! A *route* is a host and a path. If several apps ask for one, the app with the lowest *rank* holds it. That is the one
+//! that has asked first, unless another has taken it with `--take-routes-from`, which the label [`ROUTES_TAKEN_AT`]
+//! records.
 //!
 //! A conflict that is older than the release only causes a warning, unless the release replaces the service that goes without.
 //! Requests to `/v2` are not checked, and earlier versions checked nothing.
@@ -57,6 +61,7 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
+    /// Refuses or warns of labels that are not valid. `proxy` is a user's own reverse proxy, such as marathon-lb.
     fn check_route_labels(&mut self, app: &AppSpec, proxy: Option<&AppSpec>) -> Result<(), MarathonError> {
         let requested = RequestedRoutes::of(app);
         for problem in &requested.problems {
@@ -69,7 +74,10 @@ impl ReleaseDraft<'_> {
         }
         // Only each node knows where its ingress listens. That of a laptop takes other ports by itself.
         let has_own_route = requested.routes().any(|(one, _)| matches!(one.port, BackendPort::Number(_)));
-        if let Some(proxy) = proxy.filter(|_| has_own_route && self.view.nodes().have_names()) {
+        if let Some(proxy) = proxy
+            && has_own_route
+            && self.view.nodes().have_names()
+        {
             self.warnings.push(format!(
                 "{} needs port 80 or 443, so the routes of {} get no requests on its machine unless ingress.http_addr and \
                  ingress.https_addr name other ports",

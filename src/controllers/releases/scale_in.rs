@@ -24,7 +24,7 @@ use crate::replicas::{has_primary, is_primary, is_up, replicas_of};
 use crate::{AppsView, ClusterView, Context, ReleasesView};
 
 /// Time before each removal, in which the database and its checks can react to the change before.
-const PAUSE: Duration = Duration::from_secs(2);
+const REMOVAL_DELAY: Duration = Duration::from_secs(2);
 
 /// Since when the next removal of a release has been possible, or has been impossible.
 #[derive(Debug)]
@@ -76,12 +76,15 @@ impl Releases {
     ) -> Option<Verdict> {
         let now = context.now.mono;
         let is_ready = verdict == Some(Verdict::Succeeded);
-        let Some(next) = next_surplus_replica(view, release).filter(|_| is_ready || verdict.is_none()) else {
+        let has_failed = verdict.is_some() && !is_ready;
+        let next = if has_failed { None } else { next_surplus_replica(view, release) };
+        let Some(next) = next else {
             self.removals.remove(&release.key());
             return verdict;
         };
-        // A replica that is down would hold up the update of the others.
-        if !is_ready && !is_dispensable(view, next) || has_ending_replica(view, release) {
+        // A replica that is down goes before the others are ready, because it would hold up their update.
+        let is_too_early = !is_ready && !is_dispensable(view, next);
+        if is_too_early || has_ending_replica(view, release) {
             self.removals.remove(&release.key());
             return None;
         }
@@ -93,7 +96,7 @@ impl Releases {
         }
         let waited = now.since(clock.since);
         match obstacle {
-            None if waited >= PAUSE => {
+            None if waited >= REMOVAL_DELAY => {
                 self.removals.remove(&release.key());
                 propose_removal(view, context, vec![next.id().to_owned()]);
                 None
@@ -133,7 +136,7 @@ fn is_dispensable(view: &dyn ClusterView, app: &AppSpec) -> bool {
 fn has_ending_replica(view: &dyn AppsView, release: &OpenRelease) -> bool {
     let removed = release.order.removed.iter().filter(|id| view.app(id).is_none());
     let mut statuses = removed.flat_map(|id| view.statuses(id));
-    statuses.any(|one| !one.is_unreachable && one.app.is_some_and(|app| app.replica.is_some()))
+    statuses.any(|status| !status.is_unreachable && status.app.is_some_and(|app| app.replica.is_some()))
 }
 
 /// Why a surplus replica must not end now.

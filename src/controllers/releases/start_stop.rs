@@ -1,4 +1,8 @@
 //! Plans the start and the stop of services whose definitions stay as they are.
+//!
+//! A stopped service is an app without instances. Its containers stay, and its label [`KeptContainer`] remembers their
+//! number as `stopped_scale`. A service that `mesita stop` has *removed* has no app, but the record of its project keeps
+//! its definition.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,27 +25,32 @@ pub(super) fn removed_services(state: &State, project: &str) -> Vec<AppSpec> {
 }
 
 impl ReleaseDraft<'_> {
+    /// Starts the selected services that are down. [`Operation::Restart`] also restarts those that run.
     pub(super) fn start(&mut self, selection: &Selection, operation: Operation) {
-        (self.order.operation, self.order.goal) = (operation, selection.goal);
+        self.order.operation = operation;
+        self.order.goal = selection.goal;
         self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
         // A job has no containers, but its schedule goes on.
         let can_start =
             |app: &Arc<AppSpec>| scale_of(app) > 0 || app.definition.labels.contains_key(SCHEDULE);
+        // A start also runs the containers again that have exited with 0.
+        let stays_completed = false;
         for app in self.selected(selection.services.as_ref()).into_iter().filter(can_start) {
             self.order.started.insert(app.id().to_owned());
-            let (name, containers) = (name_of(&app).to_owned(), selection.containers.as_ref());
-            if operation == Operation::Start && self.relaunch_ended(&app, containers, false) {
+            let name = name_of(&app).to_owned();
+            let containers = selection.containers.as_ref();
+            if operation == Operation::Start && self.relaunch_ended(&app, containers, stays_completed) {
                 self.actions.insert(name, ServiceAction::Start);
                 continue;
             }
-            let is_chosen = containers.is_none() || app.instances() == 0 || is_create_only(&app);
-            let action = match (is_chosen && self.is_down(&app, false), operation) {
-                (true, _) => ServiceAction::Start,
-                (false, Operation::Restart) => ServiceAction::Restart,
-                (false, _) => {
-                    self.actions.insert(name, ServiceAction::Keep);
-                    continue;
-                }
+            let starts_as_a_whole = containers.is_none() || app.instances() == 0 || is_create_only(&app);
+            let action = if starts_as_a_whole && self.is_down(&app, stays_completed) {
+                ServiceAction::Start
+            } else if operation == Operation::Restart {
+                ServiceAction::Restart
+            } else {
+                self.actions.insert(name, ServiceAction::Keep);
+                continue;
             };
             let kept = app.kept.as_deref().cloned();
             let kept = kept.map(|kept| KeptContainer {
@@ -81,11 +90,12 @@ impl ReleaseDraft<'_> {
         self.order.operation = Operation::Stop;
         self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
         if self.view.has_one_node() {
-            // The engine or its user may have started a container that has no task yet.
+            // The engine or its user may have started a container that has no task yet. The pruning stops it.
             self.order.pruned.get_or_insert_default();
         }
         for app in self.selected(selection.services.as_ref()) {
             self.order.stopped.insert(app.id().to_owned());
+            // An app that was deployed through `/v2` has no such label yet.
             let of_v2 = || KeptContainer { hash: digest(app.id()), ..KeptContainer::default() };
             let kept = app.kept.as_deref().cloned().unwrap_or_else(of_v2);
             let action = if app.instances() == 0 { ServiceAction::Keep } else { ServiceAction::Stop };
@@ -105,15 +115,22 @@ impl ReleaseDraft<'_> {
     ) -> bool {
         let is_running = || {
             self.view.state().apps().contains_key(app.id())
-                && self.view.statuses(app.id()).any(|one| !one.is_over && one.state == TaskState::TaskRunning)
+                && self
+                    .view
+                    .statuses(app.id())
+                    .any(|status| !status.is_over && status.state == TaskState::TaskRunning)
         };
-        if app.instances() == 0 || is_create_only(app) || containers.is_none() && !is_running() {
+        if app.instances() == 0 || is_create_only(app) || (containers.is_none() && !is_running()) {
             return false;
         }
-        let (config_ns, before) = (self.config_ns(app), self.order.relaunched.len());
+        let config_ns = self.config_ns(app);
+        let before = self.order.relaunched.len();
         for ended in self.view.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns) {
-            let name = container_name(app, ended.instance).unwrap_or_default();
-            if containers.map_or(!(stays_completed && ended.end.succeeded), |names| names.contains(&name)) {
+            let is_wanted = match containers {
+                Some(names) => container_name(app, ended.instance).is_some_and(|name| names.contains(&name)),
+                None => !(stays_completed && ended.end.succeeded),
+            };
+            if is_wanted {
                 self.order.relaunched.insert(ended.instance.task_id.clone());
             }
         }
@@ -128,14 +145,15 @@ impl ReleaseDraft<'_> {
         // Such a task may wait for the engine, which delays the restarts of its container.
         let is_waiting = self.view.statuses(app.id()).all(|status| {
             status.removal_proposed
-                || status.instance.incarnation > 1 && status.started.is_none() && !status.has_ended
+                || (status.instance.incarnation > 1 && status.started.is_none() && !status.has_ended)
         });
         app.instances() == 0
             || is_create_only(app)
             || ended.any(|ended| !(stays_completed && ended.end.succeeded))
-            || is_delayed && is_waiting
+            || (is_delayed && is_waiting)
     }
 
+    /// The first version of the app's present configuration. Instances of earlier versions are outdated.
     fn config_ns(&self, app: &AppSpec) -> i64 {
         self.state.apps().get(app.id()).map_or(0, |entry| entry.current.last_config_change_ns)
     }

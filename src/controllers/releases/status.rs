@@ -1,4 +1,5 @@
-//! The state of projects, for requests.
+//! The state of compose projects, for requests: their services with their tasks, and their *releases*, the changes that
+//! they have had.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +38,7 @@ pub fn project_status(view: &dyn AppsView, name: &str, now: Mono) -> Option<Proj
     };
     let is_deleted = releases.iter().all(|release| release.verdict.is_some())
         && releases.last().is_none_or(|last| ReleaseOrder::of(last).operation == Operation::Delete);
-    Some(status).filter(|status| !status.services.is_empty() || !is_deleted)
+    if is_deleted && status.services.is_empty() { None } else { Some(status) }
 }
 
 /// The id of the app of a one-off task.
@@ -55,11 +56,14 @@ fn services_of<'a, 'b>(
 }
 
 fn service_status(view: &dyn AppsView, app: &AppSpec, now: Mono) -> ServiceStatus {
-    let (id, is_stopped) = (app.id(), app.instances() == 0 || is_create_only(app));
+    let id = app.id();
+    let is_stopped = app.instances() == 0 || is_create_only(app);
     let config_ns = view.config_ns(id).unwrap_or(0);
     let statuses = || view.statuses(id).filter(|status| !status.removal_proposed);
-    let has_started = |one: &InstanceView<'_>| {
-        one.instance.version_ns >= config_ns && !one.killing && (one.started.is_some() || one.has_ended)
+    let has_started = |status: &InstanceView<'_>| {
+        status.instance.version_ns >= config_ns
+            && !status.killing
+            && (status.started.is_some() || status.has_ended)
     };
     let lacks_containers = statuses().filter(has_started).count() < app.instances();
     ServiceStatus {
@@ -68,7 +72,7 @@ fn service_status(view: &dyn AppsView, app: &AppSpec, now: Mono) -> ServiceStatu
         scale: scale_of(app),
         is_stopped,
         will_start: !is_stopped && lacks_containers && view.failed_dependency(id).is_none(),
-        tasks: statuses().filter(|_| !is_create_only(app)).map(task_status).collect(),
+        tasks: if is_create_only(app) { Vec::new() } else { statuses().map(task_status).collect() },
         reasons: view.reasons(id, now),
     }
 }

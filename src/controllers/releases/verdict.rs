@@ -1,4 +1,9 @@
 //! Decides whether a release has reached its goal, or cannot reach it.
+//!
+//! A *release* is one change of a project. Its `order` lists the apps that it starts, stops and removes, and has a goal for
+//! the started ones: `Created`, `Started`, `Healthy` or `Settled`. The last two both wait for health. `Healthy` fails at
+//! the first unhealthy task or failed start, while `Settled` lets services try again. A release is *superseded* when a
+//! later change has undone its work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,14 +61,16 @@ pub(super) fn task_verdict(
             .started
             .iter()
             .all(|id| has_reached(view, id, order.goal, now) && !awaits_relaunch(view, id, release, now));
-    is_done.then_some(Verdict::Succeeded)
+    if is_done { Some(Verdict::Succeeded) } else { None }
 }
 
 /// Whether containers that a release starts again have not started yet. Their ends before the release do not count for that.
 fn awaits_relaunch(view: &dyn ReleasesView, id: &str, release: &OpenRelease, now: Now) -> bool {
-    let (relaunched, prefix) = (&release.order.relaunched, format!("{}.", mesita_definitions::ids::safe(id)));
-    let has_started = |one: &InstanceView<'_>| {
-        !relaunched.contains(&one.instance.task_id) && (one.started.is_some() || one.instance.end.is_some())
+    let relaunched = &release.order.relaunched;
+    let prefix = format!("{}.", mesita_definitions::ids::safe(id));
+    let has_started = |status: &InstanceView<'_>| {
+        !relaunched.contains(&status.instance.task_id)
+            && (status.started.is_some() || status.instance.end.is_some())
     };
     relaunched.iter().any(|task| task.starts_with(&prefix))
         && view.last_end(id, now.mono).is_none_or(|(time, _)| time.nanos() < release.time_ns)
@@ -78,11 +85,12 @@ fn current_instances<'a>(
     id: &str,
 ) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
     let config_ns = view.config_ns(id).unwrap_or(i64::MAX);
-    view.statuses(id)
-        .filter(|one| !one.must_move)
-        .filter(move |one| one.instance.version_ns >= config_ns && !one.killing && !one.removal_proposed)
+    view.statuses(id).filter(|one| !one.must_move).filter(move |status| {
+        status.instance.version_ns >= config_ns && !status.killing && !status.removal_proposed
+    })
 }
 
+/// Whether an app has exactly its number of instances, all in its present configuration and as far as the goal asks.
 pub(super) fn has_reached(view: &dyn ReleasesView, id: &str, goal: Goal, now: Now) -> bool {
     let Some(app) = view.app(id) else { return false };
     let current: Vec<InstanceView<'_>> = current_instances(view, id).collect();
@@ -94,14 +102,17 @@ pub(super) fn has_reached(view: &dyn ReleasesView, id: &str, goal: Goal, now: No
         // A container that has crashed and waits for its restart has started, too.
         Goal::Created | Goal::Started
             if view.last_end(id, now.mono).is_some_and(|(_, has_run)| has_run)
-                && count(|one| one.instance.incarnation == 1 || one.started.is_some()) < app.instances() =>
+                && count(|status| status.instance.incarnation == 1 || status.started.is_some())
+                    < app.instances() =>
         {
             app.instances()
         }
-        Goal::Created | Goal::Started => count(|one| one.started.is_some() || one.instance.end.is_some()),
-        Goal::Healthy | Goal::Settled => count(|one| one.is_healthy_or_completed),
+        Goal::Created | Goal::Started => {
+            count(|status| status.started.is_some() || status.instance.end.is_some())
+        }
+        Goal::Healthy | Goal::Settled => count(|status| status.is_healthy_or_completed),
     };
-    // A migration that still runs may yet fail.
+    // A one-shot service, such as a database migration, that still runs may yet fail.
     let is_unfinished =
         matches!(goal, Goal::Healthy | Goal::Settled) && view.awaits_completion_of(id).is_some();
     !has_others
@@ -120,9 +131,11 @@ fn own_failure(
     now: Now,
 ) -> Option<ReleaseFailure> {
     let is_monitored = release.order.monitoring.iter().any(|one| one.periods_ms.contains_key(id));
-    let (goal, max_ends) = match view.app(id).filter(|_| is_monitored) {
-        Some(app) => (Goal::Healthy, app.definition.instances.saturating_add(MAX_MONITORED_ENDS)),
-        None => (goal, MAX_ENDS),
+    let (goal, max_ends) = match view.app(id) {
+        Some(app) if is_monitored => {
+            (Goal::Healthy, app.definition.instances.saturating_add(MAX_MONITORED_ENDS))
+        }
+        _ => (goal, MAX_ENDS),
     };
     let needs_health = matches!(goal, Goal::Healthy | Goal::Settled);
     for status in current_instances(view, id) {
@@ -137,6 +150,7 @@ fn own_failure(
                 let message = format!("it is unhealthy{}", cause.unwrap_or_default());
                 return Some(app_failure(view, id, instance, FailureCause::Unhealthy, message));
             }
+            // It runs or has completed, or the goal asks only for its start.
             _ => {}
         }
     }
@@ -148,17 +162,26 @@ fn own_failure(
         [TaskState::TaskFailed, TaskState::TaskError].iter().any(|own| own.as_str_name() == state)
     };
     let has_one_attempt = goal != Goal::Settled && release.order.probation_ms.is_none();
-    if let Some(last) =
-        last.filter(|last| has_one_attempt && last.has_run == Some(false) && is_own_fault(&last.state))
+    if has_one_attempt
+        && let Some(last) = last
+        && last.has_run == Some(false)
+        && is_own_fault(&last.state)
     {
         return Some(app_failure(view, id, None, FailureCause::NotStarted, last.message.clone()));
     }
     let has_new_ends = view.last_end(id, now.mono).is_some_and(|(time, _)| time.nanos() >= release.time_ns);
     let ends = view.recent_end_count(id, now.mono).saturating_sub(ends_before.get(id).copied().unwrap_or(0));
-    (needs_health && has_new_ends && ends >= max_ends).then(|| {
-        let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
-        app_failure(view, id, None, FailureCause::CrashLoop, format!("its tasks end again and again{cause}"))
-    })
+    if !needs_health || !has_new_ends || ends < max_ends {
+        return None;
+    }
+    let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
+    Some(app_failure(
+        view,
+        id,
+        None,
+        FailureCause::CrashLoop,
+        format!("its tasks end again and again{cause}"),
+    ))
 }
 
 /// The failure of a service that another one waits for, directly or through others.
@@ -169,10 +192,12 @@ fn dependency_failure(
     ends_before: &BTreeMap<String, u32>,
     now: Now,
 ) -> Option<ReleaseFailure> {
-    let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
-    while let Some(app) = waiting.pop().map(|id| view.unstarted(id)) {
-        let dependencies = app.into_iter().flat_map(|app| &app.depends_on);
-        for dependency in dependencies.filter(|dependency| !dependency.is_optional) {
+    let mut seen = BTreeSet::new();
+    let mut waiting = vec![id];
+    while let Some(next) = waiting.pop() {
+        // An app that has started no longer waits for its dependencies.
+        let Some(app) = view.unstarted(next) else { continue };
+        for dependency in app.depends_on.iter().filter(|dependency| !dependency.is_optional) {
             let other = dependency.app_id.as_str();
             if is_scaled_away(view, other) {
                 continue;
@@ -186,11 +211,13 @@ fn dependency_failure(
                 (DependencyCondition::Completed, _) | (_, Goal::Settled) => Goal::Settled,
                 (DependencyCondition::Healthy, _) => Goal::Healthy,
             };
-            let mut ends = current_instances(view, other)
-                .filter(|_| dependency.condition == DependencyCondition::Healthy);
-            let exited =
-                || ends.find_map(|status| Some(exit_failure(view, status, status.instance.end.as_ref()?)));
-            if let Some(failure) = own_failure(view, other, goal, release, ends_before, now).or_else(exited) {
+            let mut failure = own_failure(view, other, goal, release, ends_before, now);
+            // A service that has exited never becomes healthy, even after a success.
+            if failure.is_none() && dependency.condition == DependencyCondition::Healthy {
+                failure = current_instances(view, other)
+                    .find_map(|status| Some(exit_failure(view, status, status.instance.end.as_ref()?)));
+            }
+            if let Some(failure) = failure {
                 return Some(ReleaseFailure {
                     is_dependency: failure.cause != FailureCause::NotStarted,
                     ..failure
@@ -205,7 +232,8 @@ fn dependency_failure(
 }
 
 fn exit_failure(view: &dyn AppsView, status: InstanceView<'_>, end: &InstanceEnd) -> ReleaseFailure {
-    let (cause, message) = (FailureCause::Exited(exit_code(end)), format!("its task {}", describe(end)));
+    let cause = FailureCause::Exited(exit_code(end));
+    let message = format!("its task {}", describe(end));
     app_failure(view, &status.instance.app_id, Some(status.instance), cause, message)
 }
 

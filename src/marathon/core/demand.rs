@@ -44,7 +44,7 @@ pub(super) struct OfferDemand {
     /// offers, it sends a REVIVE to get the others at once.
     sampled: BTreeSet<Role>,
     revives: ReviveQueue,
-    /// The framework has joined roles, in which the master sends offers without a turn.
+    /// The framework has joined roles, in which the master sends offers without a REVIVE.
     has_new_roles: bool,
 }
 
@@ -85,7 +85,7 @@ impl OfferDemand {
     }
 
     /// Notes the roles of a group of offers. Returns true if the master has divided the agents among new roles. The
-    /// framework must then suppress all `roles` and decline the offers, so that the roles take turns.
+    /// framework must then suppress all `roles` and decline the offers, so that the roles ask one after another.
     pub(super) fn on_offers(&mut self, offered: &BTreeSet<Role>, roles: &BTreeSet<Role>) -> bool {
         offered.iter().for_each(|role| self.revives.on_offer(role));
         let is_divided = std::mem::take(&mut self.has_new_roles) && offered.len() > 1;
@@ -95,7 +95,7 @@ impl OfferDemand {
         is_divided
     }
 
-    /// When the next role has its turn at the latest.
+    /// When the next role may send its REVIVE at the latest.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
         self.revives.next_deadline()
     }

@@ -1,7 +1,7 @@
 //! Replaces the instances that a migration or a rebalancing evicts, and keeps their successors off the wrong machines.
 
 use mesita_api::migration::Migration;
-use mesita_controllers::Eviction;
+use mesita_controllers::{Eviction, EvictionCause};
 use mesita_definitions::{AppSpec, Instance};
 
 use super::departures::keeps_data_in_one_place;
@@ -10,7 +10,7 @@ use super::state::Services;
 
 impl Services {
     /// What evicts an instance, if anything does.
-    pub(super) fn evicted_by(&self, instance: &Instance) -> Option<&'static str> {
+    pub(super) fn evicted_by(&self, instance: &Instance) -> Option<EvictionCause> {
         self.eviction
             .as_ref()
             .filter(|eviction| eviction.task_ids.contains(&instance.task_id))

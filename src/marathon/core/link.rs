@@ -170,6 +170,7 @@ impl Services {
     /// its tasks are gone, and it subscribes again as a new framework.
     pub(super) fn on_error(&mut self, message: &str, now: Now, effects: &mut Vec<Effect>) {
         self.on_disconnected(now);
+        // The ERROR event of the Mesos scheduler API has nothing but this text.
         if !message.contains(FRAMEWORK_REMOVED_MESSAGE) {
             return;
         }

@@ -11,17 +11,18 @@ use mesita_base::id::Role;
 use mesita_base::time::Mono;
 
 /// Longest time for which other roles wait, because a role gets no offer if nothing is free for it.
-const MAX_TURN: Duration = Duration::from_millis(100);
+const MAX_OFFER_WINDOW: Duration = Duration::from_millis(100);
 
 /// The roles that wait for their REVIVE.
 #[derive(Debug, Default)]
 pub(super) struct ReviveQueue {
     waiting: VecDeque<Role>,
-    current: Option<Turn>,
+    current: Option<OfferWindow>,
 }
 
+/// The time in which one role alone asks for offers.
 #[derive(Debug)]
-struct Turn {
+struct OfferWindow {
     role: Role,
     until: Mono,
     has_offers: bool,
@@ -29,8 +30,8 @@ struct Turn {
 
 impl ReviveQueue {
     pub(super) fn on_offer(&mut self, role: &Role) {
-        if let Some(turn) = self.current.as_mut().filter(|turn| turn.role == *role) {
-            turn.has_offers = true;
+        if let Some(window) = self.current.as_mut().filter(|window| window.role == *role) {
+            window.has_offers = true;
         }
     }
 
@@ -46,17 +47,19 @@ impl ReviveQueue {
     /// The role that may send its REVIVE now. `holds_offers` says whether launches wait for the registry.
     pub(super) fn next(&mut self, holds_offers: bool, now: Mono) -> Option<Role> {
         let first = self.waiting.front()?;
-        let is_over =
-            |turn: &Turn| turn.role == *first || turn.until <= now || turn.has_offers && !holds_offers;
+        let is_over = |window: &OfferWindow| {
+            window.role == *first || window.until <= now || window.has_offers && !holds_offers
+        };
         if !self.current.as_ref().is_none_or(is_over) {
             return None;
         }
         let role = self.waiting.pop_front()?;
-        self.current = Some(Turn { role: role.clone(), until: now.after(MAX_TURN), has_offers: false });
+        self.current =
+            Some(OfferWindow { role: role.clone(), until: now.after(MAX_OFFER_WINDOW), has_offers: false });
         Some(role)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        self.current.as_ref().filter(|_| !self.waiting.is_empty()).map(|turn| turn.until)
+        self.current.as_ref().filter(|_| !self.waiting.is_empty()).map(|window| window.until)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesita_api::marathon::UnreachableStrategy;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_controllers::{find_backup, loss_advice};
+use mesita_controllers::{last_backup, loss_advice};
 use mesita_definitions::{AppSpec, Command, Instance, State};
 
 use super::definitions::AppDefinitions;
@@ -116,7 +116,7 @@ impl Services {
         let Some(app) = self.launched_from(instance) else { return };
         let is_unnamed = |volume: &&String| !app.named_volumes().any(|name| name == *volume);
         let named = app.named_volumes().filter(|name| is_on_machine_of(&self.state, name, instance));
-        let backups = named.filter_map(|name| find_backup(self, name, None).ok());
+        let backups = named.filter_map(|name| last_backup(self, name));
         let saved: Vec<&String> = backups.flat_map(|backup| &backup.volumes).collect();
         let lost = instance.volumes.iter().filter(is_unnamed).filter(|volume| !saved.contains(volume));
         let lost: Vec<String> =

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
-use mesita_controllers::{copy_reasons, describe, transfer_reasons};
+use mesita_controllers::{CopyProblems, copy_reasons, describe, transfer_reasons};
 use mesita_definitions::{AppSpec, HealthCheckSpec, Instance, overlap_warning};
 
 use super::instance_status::{CheckStatus, InstanceStatus};
@@ -260,7 +260,7 @@ impl Services {
         reasons.extend(self.unreachable_reasons(id));
         reasons.extend(self.queue_reasons(id, now));
         reasons.extend(self.launch_reasons(id));
-        reasons.extend(copy_reasons(self, id, false));
+        reasons.extend(copy_reasons(self, id, CopyProblems::All));
         reasons.extend(self.volume_reasons(id));
         reasons.extend(self.reservation_reasons(id));
         if self.ended(id).next().is_none() {
@@ -368,7 +368,7 @@ impl Services {
             .map(|ended| format!("its task {}", describe(ended.end)))
             .or_else(|| self.failed_dependency(id))
             .or_else(|| self.missing_image(id, now).map(str::to_owned))
-            .or_else(|| copy_reasons(self, id, true).pop())
+            .or_else(|| copy_reasons(self, id, CopyProblems::Lasting).pop())
     }
 
     /// The parsed definition of this version of an app, if it is the current one.

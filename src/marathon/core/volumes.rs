@@ -91,9 +91,13 @@ impl Services {
                 .get(&volume)
                 .map(|location| self.nodes.address(&location.agent_id, &location.host));
             let uses = |instance: &&Instance| instance.volumes.contains(&volume);
-            let home = recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()));
-            let Some(home) = home else { return self.operations.creation_refusal(self, &volume, host) };
-            (home != host).then(|| format!("its volume {volume} is on {}", self.nodes.name(home)))
+            let volume_host =
+                recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()));
+            let Some(volume_host) = volume_host else {
+                return self.operations.creation_refusal(self, &volume, host);
+            };
+            (volume_host != host)
+                .then(|| format!("its volume {volume} is on {}", self.nodes.name(volume_host)))
         })
     }
 

@@ -13,7 +13,7 @@ use mesita_controllers::{
 };
 use mesita_definitions::{Instance, OperationsUpdate, ReleaseOrder, State};
 use mesita_registry::core::State as RegistryState;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::core::app_state::AppState;
 use crate::core::{ClusterAgent, Effect, Services};
@@ -235,7 +235,8 @@ impl Services {
         request: &OperationRequest,
         now: Now,
     ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
-        self.operations.answer(self, request, now)
+        let (answer, update) = self.operations.answer(self, request, now)?;
+        Ok((json!(answer), update))
     }
 }
 

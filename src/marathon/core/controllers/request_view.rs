@@ -9,7 +9,7 @@ use mesita_api::projects::ProjectStatus;
 use mesita_api::transfers::{Transfer, TransferRequest};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::{AppSpec, OperationsUpdate, Reservation, StoppingTasks};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::core::Services;
 
@@ -92,6 +92,7 @@ impl<'a> RequestView<'a> {
         is_dry_run: bool,
         now: Timestamp,
     ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
-        mesita_controllers::answer_begin(self.0, request, load, is_dry_run, now)
+        let (answer, update) = mesita_controllers::answer_begin(self.0, request, load, is_dry_run, now)?;
+        Ok((json!(answer), update))
     }
 }

@@ -33,7 +33,7 @@ impl InstanceStatus {
             has_ended: self.has_ended(),
             is_over: self.is_over(),
             must_move: self.must_move(),
-            is_probed: self.is_probed(),
+            keeps_running: self.is_probed(),
             is_healthy_or_completed: self.is_healthy_or_completed(),
             is_ready: self.is_ready(),
             health: self.health(),
