@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::cron::Timetable;
-use mesita_api::jobs::{JOB, Outcome, SCHEDULE, Schedule};
+use mesita_api::jobs::{JOB, Outcome, Run, SCHEDULE, Schedule};
 use mesita_api::v1::TaskState;
 use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::jobs::JobUpdate;
@@ -17,7 +17,7 @@ use mesita_definitions::{AppSpec, Apps, State};
 
 use super::decide::JobDraft;
 use crate::command::Proposal;
-use crate::{AppsView, Context, InstanceView};
+use crate::{AppsView, Command, Context, InstanceView};
 
 /// Interval at which the framework looks at a job with open runs even if nothing happens.
 const OPEN_RUN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,19 +34,37 @@ pub(super) struct JobDefinition {
     pub(super) timetable: Option<Timetable>,
 }
 
+/// Why this leader leaves a job alone. To go on would forget its runs, or repeat one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UnreadableJob {
+    #[error("its schedule cannot be read ({reason}); upgrade all masters, or deploy it again")]
+    Schedule { reason: String },
+    #[error("the record of its run {number} cannot be read; upgrade all masters, or remove the job")]
+    Run { number: u64 },
+}
+
 impl JobDefinition {
-    fn of(app: &Arc<AppSpec>) -> Option<Self> {
-        let label =
-            app.definition.labels.get(SCHEDULE).filter(|_| app.pod.is_none() && app.instances() == 0)?;
-        let (schedule, timetable) = Schedule::parse(label).ok()?;
-        Some(Self { app: Arc::clone(app), schedule, timetable: (!app.is_stopped()).then_some(timetable) })
+    /// `None` if the app is no job.
+    fn of(app: &Arc<AppSpec>) -> Option<Result<Self, UnreadableJob>> {
+        if app.pod.is_some() || app.instances() > 0 {
+            return None;
+        }
+        let label = app.definition.labels.get(SCHEDULE)?;
+        Some(match Schedule::parse(label) {
+            Ok((schedule, timetable)) => {
+                let timetable = if app.is_stopped() { None } else { Some(timetable) };
+                Ok(Self { app: Arc::clone(app), schedule, timetable })
+            }
+            Err(reason) => Err(UnreadableJob::Schedule { reason }),
+        })
     }
 }
 
 /// A job that has a definition or a record.
 #[derive(Debug, Default)]
 struct KnownJob {
-    definition: Option<JobDefinition>,
+    /// `None` if only its record is left.
+    definition: Option<Result<JobDefinition, UnreadableJob>>,
     /// When the framework looks at it again. `None` until the state changes.
     wake: Option<Mono>,
 }
@@ -78,8 +96,19 @@ impl Jobs {
         self.is_supported = is_supported;
     }
 
+    /// `None` if there is no such job, or if [`Self::unreadable`] names its schedule.
     pub(super) fn definition(&self, id: &str) -> Option<&JobDefinition> {
-        self.jobs.get(id)?.definition.as_ref()
+        self.jobs.get(id)?.definition.as_ref()?.as_ref().ok()
+    }
+
+    /// What this version cannot read of a job that has not been removed.
+    pub(super) fn unreadable(&self, state: &State, id: &str) -> Option<UnreadableJob> {
+        if let Err(problem) = self.jobs.get(id)?.definition.as_ref()? {
+            return Some(problem.clone());
+        }
+        let mut open = state.jobs().by_id().get(id)?.runs.iter().filter(|run| run.is_open);
+        let run = open.find(|run| serde_json::from_str::<Run>(&run.details).is_err())?;
+        Some(UnreadableJob::Run { number: run.number })
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
@@ -125,6 +154,11 @@ impl Jobs {
         }
         let due = self.jobs.iter().filter(|(_, job)| job.wake.is_some_and(|at| at <= now.mono));
         for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            if let Some(problem) = self.unreadable(view.state(), &id) {
+                context.commands.push(Command::WarnOperator(format!("the job {id} does not run: {problem}")));
+                self.jobs.entry(id).or_default().wake = None;
+                continue;
+            }
             if self.definition(&id).is_none() && !view.state().jobs().by_id().contains_key(&id) {
                 self.jobs.remove(&id);
                 continue;

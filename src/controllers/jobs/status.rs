@@ -21,16 +21,16 @@ impl Jobs {
             job.runs.retain(|run| run.outcome.is_none() || Some(run.number) == last);
             job
         };
-        // A job without a status has been removed, or its schedule cannot be read, of which `Jobs::advance` warns.
+        // A job without a status has been removed, or cannot be read, of which `Jobs::advance` warns.
         self.ids().filter_map(|id| self.job_status(view, id, now).ok()).map(summary).collect()
     }
 
     /// A job with all runs that the cluster remembers.
     ///
     /// # Errors
-    /// There is no such job.
+    /// There is no such job, or it cannot be read.
     pub fn job_status(&self, view: &dyn AppsView, id: &str, now: Now) -> Result<JobStatus, MarathonError> {
-        let definition = self.job(id)?;
+        let definition = self.job(view.state(), id)?;
         let records = view.state().jobs().by_id().get(id).into_iter().flat_map(|record| &record.runs);
         let mut runs: Vec<Run> = records.map(read_run).collect();
         runs.sort_by_key(|run| run.number);
@@ -69,7 +69,7 @@ impl Jobs {
         author: &str,
         now: Timestamp,
     ) -> Result<(JobUpdate, Run), MarathonError> {
-        self.job(id)?;
+        self.job(state, id)?;
         let mut draft = JobDraft::new(self, view, state, id, now);
         let run = draft.add_run(now, Some(author.to_owned())).clone();
         let is_skipped = run.outcome.is_some();
@@ -80,7 +80,10 @@ impl Jobs {
         Err(MarathonError::Exists(format!("an earlier run of {id} is still open; {remedy}")))
     }
 
-    fn job(&self, id: &str) -> Result<&JobDefinition, MarathonError> {
+    fn job(&self, state: &State, id: &str) -> Result<&JobDefinition, MarathonError> {
+        if let Some(problem) = self.unreadable(state, id) {
+            return Err(MarathonError::BadRequest(format!("the job {id} does not run: {problem}")));
+        }
         self.definition(id).ok_or_else(|| MarathonError::NotFound(format!("the cluster has no job {id}")))
     }
 }

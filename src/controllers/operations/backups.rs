@@ -73,6 +73,9 @@ impl CleanupProgress {
             let attempt = self.0.get(&name).cloned();
             let is_done = attempt == Some(CleanupAttempt::Done);
             let is_expired = cleanup.backup.is_none() && now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME;
+            if is_expired && !is_done {
+                context.commands.push(Command::WarnOperator(expiry_warning(view, &cleanup.order)));
+            }
             // A machine that has left the cluster keeps its files.
             let agent_id = if is_done || is_expired { None } else { cleaning_agent(view, &cleanup.order) };
             let Some(agent_id) = agent_id else {
@@ -310,6 +313,18 @@ fn backup_with_removal_failure(
         _ => return None,
     };
     Some(Backup { removal_failure: Some(failure), ..cleanup.backup.clone()? })
+}
+
+/// Says what stays when a clean-up is given up.
+fn expiry_warning(view: &dyn ClusterView, order: &VolumeOrder) -> String {
+    let leftover = match order.file() {
+        Some(file) => format!("the archive {file}"),
+        None => format!(
+            "the temporary files of a transfer on {}",
+            view.nodes().name_of(&order.agent_id, &order.agent_id)
+        ),
+    };
+    format!("the cluster could not remove {leftover} for a week, and no longer tries")
 }
 
 /// The agent that can carry out a clean-up. `None` if it has left the cluster.

@@ -4,13 +4,13 @@
 //! and removes schedules to match. Other schedules, which commands have set, stay. The clusters of laptops and tests ignore
 //! the labels.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
 use mesita_api::dumps::DeclaredBackup;
 use mesita_api::marathon::App;
 use mesita_api::volume_record::{Declaration, Schedule, VolumeRecord};
-use mesita_base::time::{Now, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_definitions::AppSpec;
 
 use super::copies::enforces_copies;
@@ -20,28 +20,44 @@ use super::schedules::{MAX_SLEEP, all_schedules, new_schedule, unused_schedule_n
 use super::transfer_plan::checked_store;
 use super::volume_groups::{Grouping, volume_groups};
 use super::volume_kind::{HasVolumeKind, VolumeKind};
-use crate::{AppsView, ClusterView, VolumesView};
+use crate::{AppsView, ClusterView, Command, Context, VolumesView};
 
 /// The parsed labels.
 #[derive(Debug, Default)]
 pub(super) struct DeclaredBackups {
     /// By the ids of the apps that declare backups.
     by_app: BTreeMap<String, Vec<DeclaredBackup>>,
+    /// The ids of the apps whose labels this version cannot read. Their schedules stay as they are.
+    unreadable: BTreeSet<String>,
+    /// The warnings about these that the operator has yet to get, by app id.
+    warnings: BTreeMap<String, String>,
 }
 
 impl DeclaredBackups {
     /// Notes a new definition of an app, or its removal. Returns whether schedules may change.
     pub(super) fn note_app(&mut self, id: &str, app: Option<&AppSpec>) -> bool {
-        let had_some = self.by_app.remove(id).is_some();
-        let Some(app) = app else { return had_some };
+        let had_label = self.by_app.remove(id).is_some() || self.unreadable.remove(id);
+        self.warnings.remove(id);
+        let Some(app) = app else { return had_label };
         match DeclaredBackup::of(&app.definition.labels) {
-            Ok(declared) if declared.is_empty() => return had_some,
-            Ok(declared) => {
-                self.by_app.insert(id.to_owned(), declared);
-            }
-            Err(_) => return had_some,
+            Ok(declared) if declared.is_empty() => return had_label,
+            Ok(declared) => match declared.iter().find(|backup| backup.policy.request().is_none()) {
+                Some(backup) => self.note_unreadable(id, &format!("{} is no store", backup.policy.to)),
+                None => {
+                    self.by_app.insert(id.to_owned(), declared);
+                }
+            },
+            Err(error) => self.note_unreadable(id, &error.to_string()),
         }
         true
+    }
+
+    fn note_unreadable(&mut self, id: &str, reason: &str) {
+        let warning = format!(
+            "the backups that {id} declares cannot be read ({reason}), so its schedules stay as they are; upgrade all masters, or deploy it again"
+        );
+        self.unreadable.insert(id.to_owned());
+        self.warnings.insert(id.to_owned(), warning);
     }
 
     /// Whether the first dump of a declared schedule is verified. Only `verify: false` prevents that.
@@ -52,14 +68,16 @@ impl DeclaredBackups {
 
     /// The update that brings the schedules in line with the labels.
     pub(super) fn advance(
-        &self,
+        &mut self,
         view: &dyn ClusterView,
+        context: &mut Context,
         agenda: &mut Agenda,
-        now: Now,
     ) -> Option<RecordsDraft> {
         if !enforces_copies(view) {
             return None;
         }
+        let now = context.now;
+        context.commands.extend(std::mem::take(&mut self.warnings).into_values().map(Command::WarnOperator));
         // By the name of the volume: the id of each declaring app, with its policy.
         let mut wanted: BTreeMap<String, Vec<(&String, &BackupPolicy)>> = BTreeMap::new();
         for (name, _, schedule) in all_schedules(view) {
@@ -82,7 +100,7 @@ impl DeclaredBackups {
             let numbers = declare_schedules(view, &name, record, &declared, now.wall);
             record.schedules.retain(|schedule| {
                 let Some(Declaration { app, .. }) = &schedule.declared else { return true };
-                numbers.contains(&schedule.number) || view.is_damaged(app)
+                numbers.contains(&schedule.number) || view.is_damaged(app) || self.unreadable.contains(app)
             });
         }
         draft.if_changed()
@@ -117,6 +135,7 @@ fn declare_schedules(
 ) -> Vec<u32> {
     let mut numbers = Vec::new();
     for &(app, policy) in declared {
+        // `note_app` lets only policies with a store through.
         let Some(mut request) = policy.request() else { continue };
         // Backups record the name of their node, which users can also give by its address. A store that fails this
         // check becomes the `obstacle` below.

@@ -182,7 +182,7 @@ impl Operations {
             Stage::Rebalancing => self.rebalancer.advance(view, context, agenda),
             Stage::Schedules => self
                 .declared
-                .advance(view, agenda, context.now)
+                .advance(view, context, agenda)
                 .or_else(|| update_dump_proofs(view))
                 .or_else(|| update_cluster_backups(view, None, context.now.wall))
                 .or_else(|| advance_verifications(view, &self.declared, context.now.wall))

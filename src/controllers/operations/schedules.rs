@@ -28,7 +28,7 @@ use crate::{ClusterView, VolumesView};
 /// Longest time between two checks of a schedule. Its next time is one of the wall clock, which may be set forward.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(15);
 
-/// When the next backup of a schedule is due.
+/// When the next backup of a schedule is due. [`advance_schedules`] reports times that cannot be read.
 fn next_backup(schedule: &Schedule) -> Option<Timestamp> {
     let ScheduleRequest { cron, time_zone, .. } = &schedule.schedule;
     Timetable::new(cron, time_zone).ok()?.next_after(schedule.done_until.0)
@@ -153,6 +153,9 @@ pub(super) fn remove_schedule(
     volume: &str,
     number: Option<u32>,
 ) -> Result<RecordsDraft, MarathonError> {
+    if view.records().is_volume_unreadable(volume) {
+        check_record(view, volume)?;
+    }
     let mut draft = RecordsDraft::new(view.state());
     let schedules = &mut draft.volume(view.records(), volume).schedules;
     let is_meant = |schedule: &mut Schedule| number.is_none_or(|number| number == schedule.number);
@@ -208,16 +211,39 @@ fn replicas_with_schedule<'a>(
     all.into_iter().filter_map(|(_, name)| Some((name, position(name)?))).collect()
 }
 
+/// The update that marks a schedule as failed if this leader cannot read its times, for example an unknown time zone.
+fn report_unreadable_times(
+    view: &dyn ClusterView,
+    volume: &str,
+    schedule: &Schedule,
+) -> Option<RecordsDraft> {
+    let Err(problem) = Timetable::new(&schedule.schedule.cron, &schedule.schedule.time_zone) else {
+        return None;
+    };
+    let mut draft = RecordsDraft::new(view.state());
+    let schedules = &mut draft.volume(view.records(), volume).schedules;
+    let recorded = schedules.iter_mut().find(|recorded| recorded.number == schedule.number)?;
+    recorded.failure = Some(format!("the leader cannot read its times: {problem}"));
+    draft.if_changed()
+}
+
 /// Begins the backup that is due the longest, or records why it cannot begin. One backup makes up for all missed times.
 pub(super) fn advance_schedules(
     view: &dyn VolumesView,
     agenda: &mut Agenda,
     now: Now,
 ) -> Option<RecordsDraft> {
-    let times = all_schedules(view)
-        .filter(|(.., one)| one.declared.as_ref().is_none_or(|declared| !declared.is_blocked))
-        .filter_map(|(name, _, one)| Some((next_backup(one)?, name.clone(), one.clone())));
-    let mut times: Vec<(Timestamp, String, Schedule)> = times.collect();
+    let mut times: Vec<(Timestamp, String, Schedule)> = Vec::new();
+    for (name, _, schedule) in all_schedules(view) {
+        if schedule.declared.as_ref().is_some_and(|declared| declared.is_blocked) {
+            continue;
+        }
+        if let Some(due) = next_backup(schedule) {
+            times.push((due, name.clone(), schedule.clone()));
+        } else if let Some(draft) = report_unreadable_times(view, name, schedule) {
+            return Some(draft);
+        }
+    }
     times.sort_by_key(|(due, ..)| *due);
     for (due, name, mut schedule) in times {
         if due > now.wall {

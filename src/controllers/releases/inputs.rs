@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::archives::{SnapshotPath, pin_of};
-use mesita_api::kept_container::{RestoredImage, compose_labels};
+use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage, compose_labels};
 use mesita_api::projects::{Receipt, ServiceAction};
 use mesita_api::release_inputs::ServiceInputs;
 use mesita_definitions::{AppSpec, ReleaseRecord, State, writes_to_host};
+use serde::Deserialize;
 
 use super::containers::{name_of, scale_of};
 
@@ -50,8 +51,27 @@ fn recorded_image(app: &AppSpec) -> Option<(&str, &str)> {
 /// The ids of the images that engines must keep for the restorable releases of a project.
 #[must_use]
 pub fn kept_images(state: &State, project: &str) -> BTreeSet<String> {
-    let services = state.projects().restorable(project).flat_map(services_of);
-    services.filter_map(|app| recorded_image(&app).map(|(_, id)| id.to_owned())).collect()
+    let mut ids = BTreeSet::new();
+    for definition in state.projects().restorable(project).flat_map(|release| &release.definitions) {
+        let id = match AppSpec::decode(definition) {
+            Ok(app) => recorded_image(&app).map(|(_, id)| id.to_owned()),
+            // A leader of a later version may still return to this release.
+            Err(_) => image_in_labels(definition),
+        };
+        ids.extend(id);
+    }
+    ids
+}
+
+/// The id of the image in a definition of which only the labels can be read. `None` if not even they can.
+fn image_in_labels(definition: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Outline {
+        labels: BTreeMap<String, String>,
+    }
+    let outline: Outline = serde_json::from_slice(definition).ok()?;
+    let kept: KeptContainer = serde_json::from_str(outline.labels.get(KEPT_CONTAINER)?).ok()?;
+    kept.identity.labels.get(compose_labels::IMAGE).cloned()
 }
 
 /// The image to which a service returns with its definition from the release `number`.

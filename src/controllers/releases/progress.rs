@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::jobs::JOB;
-use mesita_api::projects::{FailureCause, LEASE_SECONDS, Verdict};
+use mesita_api::projects::{FailureCause, LEASE_SECONDS, ReleaseFailure, Verdict};
 use mesita_base::time::Mono;
-use mesita_definitions::{AppSpec, EndRelease, Plan, ProjectRecord, ReleaseOrder, State, ids, project_group};
+use mesita_definitions::{
+    AppSpec, EndRelease, Plan, ProjectRecord, ReleaseOrder, ReleaseRecord, State, ids, project_group,
+};
 use serde_json::json;
 
 use super::containers::{is_create_only, is_one_off, scale_of};
@@ -44,6 +46,8 @@ pub struct OpenRelease {
     pub(super) time_ns: i64,
     /// What it must achieve.
     pub order: ReleaseOrder,
+    /// Why the recorded order cannot be read. `order` is empty then.
+    order_error: Option<String>,
 }
 
 /// The unfinished work of projects. Projects are named by the paths of their groups.
@@ -77,6 +81,35 @@ pub struct Releases {
 }
 
 impl OpenRelease {
+    fn read(project: &str, record: &ReleaseRecord) -> Self {
+        let (order, order_error) = match serde_json::from_str(&record.order) {
+            Ok(order) => (order, None),
+            Err(error) => (ReleaseOrder::default(), Some(error.to_string())),
+        };
+        Self {
+            project: project.to_owned(),
+            number: record.number,
+            time_ns: record.time_ns,
+            order,
+            order_error,
+        }
+    }
+
+    /// The failure of a release whose order cannot be read. With its empty order, it would succeed at once.
+    fn unreadable_order(&self) -> Option<ReleaseFailure> {
+        let error = self.order_error.as_ref()?;
+        let message = format!(
+            "the leader cannot read the record of this release, and so cannot judge it ({error}); upgrade all masters, and repeat the command"
+        );
+        Some(ReleaseFailure {
+            service: String::new(),
+            container: None,
+            is_dependency: false,
+            cause: FailureCause::NotStarted,
+            message,
+        })
+    }
+
     /// The group of its project, and its number.
     pub(super) fn key(&self) -> ReleaseKey {
         (project_group(&self.project), self.number)
@@ -149,14 +182,7 @@ impl Releases {
                     self.rollback_checks.remove(&key);
                     self.grace_times.remove(&key);
                 } else if release.number > known {
-                    let project = record.name.clone();
-                    let order = ReleaseOrder::of(release);
-                    let open = Arc::new(OpenRelease {
-                        project,
-                        number: release.number,
-                        time_ns: release.time_ns,
-                        order,
-                    });
+                    let open = Arc::new(OpenRelease::read(&record.name, release));
                     opened.push(Arc::clone(&open));
                     self.open.insert(key, open);
                 }
@@ -186,6 +212,9 @@ impl Releases {
     /// Proposes the verdict on a release if it is reached.
     pub fn advance(&mut self, view: &dyn ReleasesView, context: &mut Context, release: &OpenRelease) {
         let now = context.now;
+        if let Some(failure) = release.unreadable_order() {
+            return self.end_release(view, context, release, Verdict::Failed(failure));
+        }
         if let Some(check) = self.rollback_checks.get(&release.key()) {
             // A rollback must not undo a release that has come during the check.
             let verdict = match task_verdict(view, release, &BTreeMap::new(), now) {

@@ -211,8 +211,15 @@ impl Releases {
                 round.agents.insert(agent_id.to_owned(), Some(now.mono.after(RETRY_INTERVAL)));
             }
             Err(problem) => round.problems.push(format!(
-                "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back"
-            )),
+                "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back" )), }
+        // A release reports the problems of its round in its verdict. Nothing waits for the other rounds.
+        if round.release.is_none() {
+            for problem in round.problems.drain(..) {
+                context.commands.push(Command::WarnOperator(format!(
+                    "the clean-up of {} is incomplete: {problem}",
+                    round.group
+                )));
+            }
         }
     }
 }

@@ -17,11 +17,27 @@ use mesita_definitions::{AppSpec, Operation, State};
 use super::containers::{container_name, is_create_only, name_of, scale_of};
 use super::planning::{ReleaseDraft, digest};
 
-/// The removed services of a project that a start brings back. One whose definition this version cannot read stays removed.
-pub(super) fn removed_services(state: &State, project: &str) -> Vec<AppSpec> {
-    let kept = state.projects().kept_definitions(project).into_iter();
-    let absent = kept.filter(|(id, _)| !state.apps().contains_key(id));
-    absent.filter_map(|(_, definition)| AppSpec::decode(definition.as_bytes()).ok()).collect()
+/// The removed services of a project, whose definitions its record has kept.
+#[derive(Default)]
+pub(super) struct RemovedServices {
+    /// Those that a start brings back.
+    pub(super) readable: Vec<AppSpec>,
+    /// The ids of those whose definitions this version cannot read, each with the reason.
+    unreadable: Vec<(String, serde_json::Error)>,
+}
+
+pub(super) fn removed_services(state: &State, project: &str) -> RemovedServices {
+    let mut removed = RemovedServices::default();
+    for (id, definition) in state.projects().kept_definitions(project) {
+        if state.apps().contains_key(&id) {
+            continue;
+        }
+        match AppSpec::decode(definition.as_bytes()) {
+            Ok(app) => removed.readable.push(app),
+            Err(error) => removed.unreadable.push((id, error)),
+        }
+    }
+    removed
 }
 
 impl ReleaseDraft<'_> {
@@ -66,7 +82,8 @@ impl ReleaseDraft<'_> {
 
     /// Brings back the selected services whose removal has kept their definitions.
     pub(super) fn restore_removed(&mut self, selection: &Selection) -> Result<(), MarathonError> {
-        for service in removed_services(self.state, self.project) {
+        let removed = removed_services(self.state, self.project);
+        for service in removed.readable {
             if selection.services.as_ref().is_some_and(|names| !names.contains(name_of(&service))) {
                 continue;
             }
@@ -82,6 +99,16 @@ impl ReleaseDraft<'_> {
             });
             self.order.started.insert(app.id.clone());
             self.put(app, kept, ServiceAction::Create);
+        }
+        // The name of a service is in its definition. So an unreadable one may be meant unless all names have been found.
+        let has_found_all = selection
+            .services
+            .as_ref()
+            .is_some_and(|names| names.iter().all(|name| self.actions.contains_key(name)));
+        if !has_found_all && let Some((id, error)) = removed.unreadable.first() {
+            return Err(MarathonError::BadRequest(format!(
+                "the kept definition of {id} cannot be read ({error}); deploy it again, or name the other services"
+            )));
         }
         Ok(())
     }

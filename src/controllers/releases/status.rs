@@ -28,7 +28,8 @@ pub fn project_status(view: &dyn AppsView, name: &str, now: Mono) -> Option<Proj
         services_of(view, name).map(|app| (name_of(app).to_owned(), service_status(view, app, now)));
     let record = view.state().projects().get(name).filter(|record| record.name == name);
     let releases = record.map(|record| record.releases.as_slice()).unwrap_or_default();
-    let removed = removed_services(view.state(), name);
+    // A start reports the definitions that cannot be read.
+    let removed = removed_services(view.state(), name).readable;
     let status = ProjectStatus {
         name: name.to_owned(),
         services: services.collect(),
