@@ -5,7 +5,8 @@
 //! answers with [`Command`]s, which `mesita_marathon` carries out. It never changes an app or an instance itself, and uses no
 //! clock, disk or network.
 //!
-//! The tests need real services, so they are in `marathon::core::controllers`.
+//! The tests give each controller a view that they fill themselves. Scenarios that need offers, launches and deployments are in
+//! `marathon::core::controllers`.
 
 mod agents;
 mod command;
@@ -15,6 +16,8 @@ mod operations;
 mod plan;
 mod releases;
 mod replicas;
+#[cfg(test)]
+mod tests;
 mod view;
 
 pub use agents::{AgentAvailability, KnownAgent, Nodes};

@@ -75,14 +75,3 @@ fn instances_follow_the_use_of_cpus_and_a_new_leader_keeps_their_number() {
     web.nodes.script.new_term();
     assert_eq!(web.nodes.script.core.app("/web").map(|app| app.instances()), Some(3));
 }
-
-#[test]
-fn no_instance_ends_while_a_part_of_the_load_is_unknown() {
-    let mut web =
-        LoadedCluster::new(&json!({ "min": 1, "max": 6, "requests": 10, "downCooldownMs": 10_000 }));
-    assert_eq!(web.bear(20, 30, 0), 3);
-    web.counters.lacks_requests = true;
-    assert_eq!(web.bear(60, 0, 0), 3);
-    web.counters.lacks_requests = false;
-    assert_eq!(web.bear(20, 0, 0), 1);
-}

@@ -84,14 +84,3 @@ fn an_unreadable_transfer_keeps_its_number_and_its_service_stopped() {
     disks.run(3);
     assert_eq!(disks.nodes.hosts("/db"), host);
 }
-
-#[test]
-fn each_known_kind_is_reported_and_an_unknown_kind_is_left_alone() {
-    let mut disks = Disks::with_database();
-    let known =
-        ["cleanup/7.0", "cluster-backups/", "joint-transfers/3", "migration/", "rebalancing/", "scale//db"];
-    for key in known.into_iter().chain(["mirror/data"]) {
-        disks.overwrite(key, "7");
-    }
-    assert_eq!(Vec::from_iter(disks.nodes.script.core.records.unreadable().map(|(key, _)| key)), known);
-}
