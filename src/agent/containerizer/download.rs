@@ -1,6 +1,7 @@
 //! Downloads the files of `uris` that have a URL (Mesos fetcher), directly or through a proxy.
 
 use std::fs::File;
+use std::io;
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use hyper::http::uri::InvalidUri;
 use hyper::{Request, Response, StatusCode, Uri, header};
 use mesita_base::text::{root_cause, url_without_password};
 use mesita_crypto::http_connection::{Body, HttpConnection};
@@ -29,6 +31,39 @@ struct Login {
     url: Uri,
     /// The value of the header `Authorization`.
     authorization: String,
+}
+
+/// Why a download has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DownloadError {
+    #[error(transparent)]
+    NoRuntime(#[from] tokio::runtime::TryCurrentError),
+    #[error("the launch was cancelled")]
+    Cancelled,
+    #[error("this is not a valid URL: {error}")]
+    InvalidUrl { error: InvalidUri },
+    #[error("{route}: {}", root_cause(&**.error))]
+    Unreachable { route: String, error: AnyError },
+    #[error(
+        "the server redirects to {server}, which answered {status}; the password goes only to the server of its URL"
+    )]
+    LoginNotForwarded { server: String, status: StatusCode },
+    #[error("{route} answered {status}")]
+    StatusThroughProxy { route: String, status: StatusCode },
+    #[error("the server answered {status}")]
+    Status { status: StatusCode },
+    #[error("the server sends more than {MAX_REDIRECTS} redirects")]
+    TooManyRedirects,
+    #[error("the server sent nothing for {} s", STALL_TIMEOUT.as_secs())]
+    Stalled,
+    #[error("the server redirects to {location:?}, which is no URL: {error}")]
+    InvalidRedirect { location: String, error: InvalidUri },
+    #[error("the connection broke: {error}")]
+    ConnectionBroke { error: hyper::Error },
+    #[error("the file has more than {} GiB", MAX_FILE_BYTES >> 30)]
+    TooLarge,
+    #[error("the file cannot be written: {error}")]
+    Write { error: io::Error },
 }
 
 impl Login {
@@ -55,24 +90,24 @@ pub(super) fn download(
     proxies: &Matcher,
     to: &mut File,
     cancelled: &mut oneshot::Receiver<()>,
-) -> Result<(), String> {
-    let runtime = Handle::try_current().map_err(|error| error.to_string())?;
+) -> Result<(), DownloadError> {
+    let runtime = Handle::try_current()?;
     runtime.block_on(async {
         tokio::select! {
             result = Box::pin(get(url, proxies, to)) => result,
-            _ = cancelled => Err("the launch was cancelled".to_owned()),
+            _ = cancelled => Err(DownloadError::Cancelled),
         }
     })
 }
 
-async fn get(url: &str, proxies: &Matcher, to: &mut File) -> Result<(), String> {
-    let (mut url, mut login) = parse(url).map_err(|error| format!("this is not a valid URL: {error}"))?;
+async fn get(url: &str, proxies: &Matcher, to: &mut File) -> Result<(), DownloadError> {
+    let (mut url, mut login) = parse(url).map_err(|error| DownloadError::InvalidUrl { error })?;
     for _ in 0..=MAX_REDIRECTS {
         let proxy = proxies.intercept(&url);
         let own_login = login.as_ref().filter(|login| login.is_for(&url));
         let asking = async {
             let answer = request(&url, own_login, proxy.as_ref()).await;
-            answer.map_err(|error| format!("{}: {}", route(&url, proxy.as_ref()), root_cause(&*error)))
+            answer.map_err(|error| DownloadError::Unreachable { route: route(&url, proxy.as_ref()), error })
         };
         let (response, _connection) = in_time(asking).await?;
         let status = response.status();
@@ -83,21 +118,18 @@ async fn get(url: &str, proxies: &Matcher, to: &mut File) -> Result<(), String> 
         } else if status.is_success() {
             return save(response.into_body(), to).await;
         } else if status == StatusCode::UNAUTHORIZED && login.is_some() && own_login.is_none() {
-            return Err(format!(
-                "the server redirects to {}, which answered {status}; the password goes only to the server of its URL",
-                address_of(&url)
-            ));
+            return Err(DownloadError::LoginNotForwarded { server: address_of(&url), status });
         } else if proxy.is_some() {
-            return Err(format!("{} answered {status}", route(&url, proxy.as_ref())));
+            return Err(DownloadError::StatusThroughProxy { route: route(&url, proxy.as_ref()), status });
         } else {
-            return Err(format!("the server answered {status}"));
+            return Err(DownloadError::Status { status });
         }
     }
-    Err(format!("the server sends more than {MAX_REDIRECTS} redirects"))
+    Err(DownloadError::TooManyRedirects)
 }
 
 /// Separates the login from a URL. The login may contain characters that should have been percent-encoded.
-fn parse(url: &str) -> Result<(Uri, Option<Login>), hyper::http::uri::InvalidUri> {
+fn parse(url: &str) -> Result<(Uri, Option<Login>), InvalidUri> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let Some((login, _)) = authority.rsplit_once('@') else { return Ok((url.parse()?, None)) };
@@ -110,9 +142,9 @@ fn parse(url: &str) -> Result<(Uri, Option<Login>), hyper::http::uri::InvalidUri
 }
 
 /// Waits for the server.
-async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn in_time<T>(work: impl Future<Output = Result<T, DownloadError>>) -> Result<T, DownloadError> {
     let result = tokio::time::timeout(STALL_TIMEOUT, work).await;
-    result.unwrap_or_else(|_| Err(format!("the server sent nothing for {} s", STALL_TIMEOUT.as_secs())))
+    result.map_err(|_| DownloadError::Stalled)?
 }
 
 /// Sends a GET request. The body of the response needs the returned connection.
@@ -129,7 +161,7 @@ async fn request(
 }
 
 /// The URL to which a server redirects, and its login.
-fn redirected(from: &Uri, location: &str) -> Result<(Uri, Option<Login>), String> {
+fn redirected(from: &Uri, location: &str) -> Result<(Uri, Option<Login>), DownloadError> {
     let scheme = from.scheme_str().unwrap_or("http");
     let server = from.authority().map_or("", |server| server.as_str());
     let url = if location.starts_with("//") {
@@ -142,22 +174,21 @@ fn redirected(from: &Uri, location: &str) -> Result<(Uri, Option<Login>), String
         let above = from.path().rsplit_once('/').map_or("", |(above, _)| above);
         format!("{scheme}://{server}{above}/{location}")
     };
-    parse(&url).map_err(|error| {
-        format!("the server redirects to {:?}, which is no URL: {error}", url_without_password(location))
-    })
+    parse(&url)
+        .map_err(|error| DownloadError::InvalidRedirect { location: url_without_password(location), error })
 }
 
 /// Writes the body of an answer to a file.
-async fn save(mut body: Incoming, to: &mut File) -> Result<(), String> {
+async fn save(mut body: Incoming, to: &mut File) -> Result<(), DownloadError> {
     let mut size = 0_u64;
     while let Some(frame) = in_time(async { Ok(body.frame().await) }).await? {
-        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
+        let frame = frame.map_err(|error| DownloadError::ConnectionBroke { error })?;
         let Ok(bytes) = frame.into_data() else { continue };
         size = size.saturating_add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
         if size > MAX_FILE_BYTES {
-            return Err(format!("the file has more than {} GiB", MAX_FILE_BYTES >> 30));
+            return Err(DownloadError::TooLarge);
         }
-        to.write_all(&bytes).map_err(|error| format!("the file cannot be written: {error}"))?;
+        to.write_all(&bytes).map_err(|error| DownloadError::Write { error })?;
     }
     Ok(())
 }
@@ -195,7 +226,7 @@ mod tests {
     }
 
     /// Downloads a path of the server. Returns the content of the file.
-    async fn file(server: &str, path: &str, waits: bool) -> Result<String, String> {
+    async fn file(server: &str, path: &str, waits: bool) -> Result<String, DownloadError> {
         let url = format!("http://{server}{path}");
         let (waiting, mut cancelled) = oneshot::channel();
         let waiting = waits.then_some(waiting);
@@ -220,12 +251,12 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let server = listener.local_addr().expect("bound").to_string();
         let serving = tokio::spawn(serve(listener));
-        assert_eq!(file(&server, "/old/file", true).await.as_deref(), Ok("hello"), "after a redirect");
+        assert_eq!(file(&server, "/old/file", true).await.expect("downloaded"), "hello", "after a redirect");
         for (path, reason) in [("/none", "404"), ("/short", "broke"), ("/circle", "redirects")] {
-            let problem = file(&server, path, true).await.expect_err(path);
+            let problem = file(&server, path, true).await.expect_err(path).to_string();
             assert!(problem.contains(reason), "{problem}");
         }
-        let problem = file(&server, "/endless", false).await.expect_err("nobody waits");
+        let problem = file(&server, "/endless", false).await.expect_err("nobody waits").to_string();
         assert!(problem.contains("cancelled"), "{problem}");
         serving.abort();
     }
@@ -239,7 +270,7 @@ mod tests {
             ("/x?next=http://y", "https://host:1/x?next=http://y"),
             ("x", "https://host:1/a/x"),
         ] {
-            assert_eq!(redirected(&from, location).map(|(url, _)| url.to_string()).as_deref(), Ok(wanted));
+            assert_eq!(redirected(&from, location).expect(location).0.to_string(), wanted);
         }
     }
 }

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use super::download::download;
 use super::extract::UnpackTarget;
 use super::fetch_cache::{FetchCache, MAX_CACHE_BYTES};
+use super::fetch_error::FetchError;
 use crate::core::container::LaunchFailure;
 
 /// Maximum number of bytes that come out of an archive, so that a harmful one ends.
@@ -57,17 +58,17 @@ pub(super) fn unpack(uris: &[Uri], sandbox: &Path, account: Option<Account>) -> 
         let Source { name, archive, .. } = source_of(uri).map_err(|why| failed(uri, &why))?;
         let Some(format) = archive else { return Ok(()) };
         let unpacked = as_user::with_rights_of(account, || unpack_one(&sandbox.join(&name), format, sandbox));
-        unpacked.map_err(|error| failed(uri, &format!("it cannot be unpacked: {error}")))
+        unpacked.map_err(|error| failed(uri, &FetchError::Unpack { error }))
     })
 }
 
-fn failed(uri: &Uri, problem: &str) -> LaunchFailure {
+fn failed(uri: &Uri, problem: &FetchError) -> LaunchFailure {
     LaunchFailure::Prepare(format!("Failed to fetch {:?}: {problem}", url_without_password(&uri.value)))
 }
 
-fn source_of(uri: &Uri) -> Result<Source, String> {
+fn source_of(uri: &Uri) -> Result<Source, FetchError> {
     let (executable, extract) = (uri.executable.unwrap_or(false), uri.extract.unwrap_or(true));
-    source(&uri.value, uri.output_file.as_deref(), executable, extract)
+    source(&uri.value, uri.output_file.as_deref(), executable, extract).map_err(FetchError::InvalidUri)
 }
 
 fn fetch_one(
@@ -76,22 +77,22 @@ fn fetch_one(
     cache: &Path,
     account: Option<Account>,
     cancelled: &mut oneshot::Receiver<()>,
-) -> Result<(), String> {
+) -> Result<(), FetchError> {
     let Source { origin, name, .. } = source_of(uri)?;
     let target = sandbox.join(&name);
     if let Some(parent) = target.parent() {
-        fs::create_dir_all(parent).map_err(|error| error.to_string())?;
+        fs::create_dir_all(parent)?;
     }
     match origin {
         Origin::File(path) => {
             // Open the file as the task's user, so that a task cannot obtain files that only the agent may read.
             let copied = as_user::open(&path, account)
                 .and_then(|mut source| io::copy(&mut source, &mut File::create(&target)?));
-            copied.map_err(|error| format!("{}: {error}", path.display()))?;
+            copied.map_err(|error| FetchError::LocalFile { path, error })?;
         }
         Origin::Url(url) => {
             let created = File::options().read(true).write(true).create(true).truncate(true).open(&target);
-            let mut file = created.map_err(|error| error.to_string())?;
+            let mut file = created?;
             let get =
                 |file: &mut File, cancelled: &mut _| download(&url, &Matcher::from_env(), file, cancelled);
             if uri.cache() {
@@ -104,7 +105,7 @@ fn fetch_one(
         }
     }
     if uri.executable.unwrap_or(false) {
-        fs::set_permissions(&target, fs::Permissions::from_mode(0o755)).map_err(|error| error.to_string())?;
+        fs::set_permissions(&target, fs::Permissions::from_mode(0o755))?;
     }
     Ok(())
 }

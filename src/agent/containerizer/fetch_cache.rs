@@ -16,6 +16,9 @@ use nix::sys::stat::futimens;
 use nix::sys::time::TimeSpec;
 use tokio::sync::oneshot;
 
+use super::download::DownloadError;
+use super::fetch_error::FetchError;
+
 /// Size of the cache in bytes, as in Mesos. Larger files are downloaded each time.
 pub(super) const MAX_CACHE_BYTES: u64 = 2 << 30;
 /// Interval between checks whether another launch has finished its download.
@@ -42,9 +45,9 @@ impl FetchCache<'_> {
         key: &str,
         target: &mut File,
         cancelled: &mut oneshot::Receiver<()>,
-        download: impl FnOnce(&mut File, &mut oneshot::Receiver<()>) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let failed = |error: io::Error| format!("the cache in {}: {error}", self.directory.display());
+        download: impl FnOnce(&mut File, &mut oneshot::Receiver<()>) -> Result<(), DownloadError>,
+    ) -> Result<(), FetchError> {
+        let failed = |error: io::Error| FetchError::Cache { directory: self.directory.to_owned(), error };
         let entry = self.directory.join(format!("{:016x}", NAMES.hash_one(key)));
         let part = entry.with_extension("part");
         DirBuilder::new().recursive(true).mode(0o700).create(self.directory).map_err(failed)?;
@@ -62,12 +65,12 @@ impl FetchCache<'_> {
                 }
                 if kept.unwrap_or(false) { fs::rename(&part, &entry) } else { fs::remove_file(&part) }
                     .map_err(failed)?;
-                return downloaded;
+                return Ok(downloaded?);
             }
             locked = lock(&part).map_err(failed)?;
             if locked.is_none() {
                 if cancelled.try_recv() != Err(oneshot::error::TryRecvError::Empty) {
-                    return Err("the launch was cancelled".to_owned());
+                    return Err(DownloadError::Cancelled.into());
                 }
                 std::thread::sleep(WAIT_INTERVAL);
             }
@@ -131,13 +134,13 @@ mod tests {
     use super::*;
 
     /// Fetches `key`, whose content is the key itself.
-    fn fetch(directory: &Path, key: &str, downloads: &AtomicUsize) -> Result<(), String> {
+    fn fetch(directory: &Path, key: &str, downloads: &AtomicUsize) -> Result<(), FetchError> {
         let (_waiting, mut cancelled) = oneshot::channel();
         let mut target = tempfile::tempfile().expect("a file");
         FetchCache { directory, max_bytes: 10 }.fill(key, &mut target, &mut cancelled, |file, _| {
             downloads.fetch_add(1, Ordering::Relaxed);
             file.write_all(key.as_bytes()).expect("written");
-            if key == "broken" { Err("cut".to_owned()) } else { Ok(()) }
+            if key == "broken" { Err(DownloadError::Stalled) } else { Ok(()) }
         })?;
         let mut text = String::new();
         target.rewind().and_then(|()| target.read_to_string(&mut text)).expect("read");

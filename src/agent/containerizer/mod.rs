@@ -11,6 +11,7 @@ mod extract;
 mod fake;
 mod fetch;
 mod fetch_cache;
+mod fetch_error;
 pub mod launcher;
 mod leftovers;
 pub mod limits;

@@ -18,6 +18,25 @@ use crate::core::container::{Kind, LaunchFailure, LaunchSpec, SharedDirectory};
 /// Mode of a shared directory that did not exist (Mesos: persistent volumes).
 const MODE: u32 = 0o755;
 
+/// Why a directory does not appear in a sandbox. In the texts, "it" is that directory.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LinkError {
+    #[error(transparent)]
+    Files(#[from] io::Error),
+    #[error("a plain process could write to it; give the task an image, or the volume the mode RW")]
+    ReadOnly,
+    #[error(
+        "a plain process can have it only below its sandbox; write a relative path without '..', or give the task an image"
+    )]
+    OutsideSandbox,
+    #[error("it lies in another volume; give it a path of its own")]
+    InOtherVolume,
+    #[error("there is no such path on the agent; create it, or use a persistent volume")]
+    MissingHostPath,
+    #[error("the sandbox already has a file with this name")]
+    NameTaken,
+}
+
 /// Creates missing directories on the host, and the links to them in the sandbox of a plain process. `new_sandbox` is
 /// the sandbox, which still belongs to the agent.
 ///
@@ -29,14 +48,16 @@ pub(super) fn prepare(
     account: Option<Account>,
 ) -> Result<(), LaunchFailure> {
     for mount in &spec.mounts {
-        let prepared = create(mount, &spec.sandbox, new_sandbox, account)
-            .map_err(|error| error.to_string())
-            .and_then(|()| match spec.kind {
-                Kind::Process => link(mount, &spec.sandbox, new_sandbox),
-                Kind::Docker => Ok(()),
+        let prepared =
+            create(mount, &spec.sandbox, new_sandbox, account).map_err(LinkError::Files).and_then(|()| {
+                match spec.kind {
+                    Kind::Process => link(mount, &spec.sandbox, new_sandbox),
+                    Kind::Docker => Ok(()),
+                }
             });
         prepared.map_err(|problem| {
-            let (host_path, path) = (mount.host_path.display(), &mount.container_path);
+            let host_path = mount.host_path.display();
+            let path = &mount.container_path;
             LaunchFailure::Prepare(format!(
                 "Failed to share the directory {host_path} as {path:?}: {problem}"
             ))
@@ -99,34 +120,29 @@ fn is_behind_link(new_sandbox: &Path, path: &Path) -> bool {
 ///
 /// # Errors
 /// The process cannot have the directory there. The text says why.
-pub(super) fn link(mount: &SharedDirectory, sandbox: &Path, new_sandbox: &Path) -> Result<(), String> {
+pub(super) fn link(mount: &SharedDirectory, sandbox: &Path, new_sandbox: &Path) -> Result<(), LinkError> {
     let path = Path::new(&mount.container_path);
     if mount.is_read_only {
-        return Err(
-            "a plain process could write to it; give the task an image, or the volume the mode RW".to_owned()
-        );
+        return Err(LinkError::ReadOnly);
     }
     if !is_plain(path) || path.as_os_str().is_empty() {
-        return Err(
-            "a plain process can have it only below its sandbox; write a relative path without '..', or give the task an image"
-                .to_owned(),
-        );
+        return Err(LinkError::OutsideSandbox);
     }
     if sandbox.join(path) == mount.host_path {
         return Ok(());
     }
     if is_behind_link(new_sandbox, path) {
-        return Err("it lies in another volume; give it a path of its own".to_owned());
+        return Err(LinkError::InOtherVolume);
     }
     if !mount.host_path.exists() {
-        return Err("there is no such path on the agent; create it, or use a persistent volume".to_owned());
+        return Err(LinkError::MissingHostPath);
     }
     let link = new_sandbox.join(path);
     let linked =
         link.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| symlink(&mount.host_path, &link));
     linked.map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => "the sandbox already has a file with this name".to_owned(),
-        _ => error.to_string(),
+        io::ErrorKind::AlreadyExists => LinkError::NameTaken,
+        _ => LinkError::Files(error),
     })
 }
 
@@ -164,23 +180,27 @@ mod tests {
             let mut mount = shared(&folder.path().join(host), name);
             mount.volume = host.starts_with("volumes").then(|| mount.host_path.clone());
             create(&mount, &sandbox, &sandbox, None).expect("created");
-            assert_eq!(link(&mount, &sandbox, &sandbox), Ok(()), "{host}");
+            link(&mount, &sandbox, &sandbox).expect(host);
             fs::write(sandbox.join(name).join("file"), "").expect("written");
             assert!(mount.host_path.join("file").exists(), "{host}");
         }
         let volume = folder.path().join("volumes/role/id");
         assert_eq!(fs::metadata(&volume).expect("there").mode() & 0o777, MODE);
         let read_only = SharedDirectory { is_read_only: true, ..shared(&volume, "ro") };
-        assert!(link(&read_only, &sandbox, &sandbox).is_err_and(|problem| problem.contains("mode RW")));
+        assert!(
+            link(&read_only, &sandbox, &sandbox)
+                .is_err_and(|problem| problem.to_string().contains("mode RW"))
+        );
         for bad in ["/data", "../data", "", "."] {
             let refused = link(&shared(&volume, bad), &sandbox, &sandbox);
-            assert!(refused.is_err_and(|problem| problem.contains("relative path")), "{bad:?}");
+            assert!(refused.is_err_and(|problem| problem.to_string().contains("relative path")), "{bad:?}");
         }
         let taken = link(&shared(&volume, "data"), &sandbox, &sandbox);
-        assert!(taken.is_err_and(|problem| problem.contains("already has")));
+        assert!(taken.is_err_and(|problem| problem.to_string().contains("already has")));
         let behind = link(&shared(&volume, "data/in"), &sandbox, &sandbox);
         assert!(
-            behind.is_err_and(|problem| problem.contains("another volume")) && !volume.join("in").exists()
+            behind.is_err_and(|problem| problem.to_string().contains("another volume"))
+                && !volume.join("in").exists()
         );
         for bad in ["../x", "data/x"] {
             assert!(create(&shared(&sandbox.join(bad), "x"), &sandbox, &sandbox, None).is_err(), "{bad}");
@@ -211,13 +231,16 @@ mod tests {
     #[test]
     fn host_paths_of_frameworks_are_not_created() {
         let folder = tempfile::tempdir().expect("a directory");
-        let (sandbox, wanted) = (folder.path().join("sandbox"), folder.path().join("etc/new"));
+        let sandbox = folder.path().join("sandbox");
+        let wanted = folder.path().join("etc/new");
         fs::create_dir(&sandbox).expect("made");
         create(&shared(&wanted, "data"), &sandbox, &sandbox, None).expect("nothing to do");
         let refused = link(&shared(&wanted, "data"), &sandbox, &sandbox);
-        assert!(refused.is_err_and(|problem| problem.contains("no such path")) && !wanted.exists());
+        assert!(
+            refused.is_err_and(|problem| problem.to_string().contains("no such path")) && !wanted.exists()
+        );
         fs::create_dir_all(&wanted).expect("made");
-        assert_eq!(link(&shared(&wanted, "data"), &sandbox, &sandbox), Ok(()));
+        link(&shared(&wanted, "data"), &sandbox, &sandbox).expect("linked");
     }
 
     #[test]

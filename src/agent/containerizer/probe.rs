@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -26,6 +27,25 @@ pub trait Network: Sync {
 /// The network of this machine.
 struct HostNetwork;
 
+/// Why a probe has no result.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error(transparent)]
+    Http(#[from] mesita_crypto::CheckError),
+    #[error(transparent)]
+    User(#[from] users::UserError),
+    #[error("{address}: {error}")]
+    Connect { address: SocketAddr, error: io::Error },
+    #[error("more than {MAX_REDIRECTS} redirects")]
+    TooManyRedirects,
+    #[error("{path}: {error}")]
+    Sandbox { path: PathBuf, error: io::Error },
+    #[error("{value:?} cannot be run: {error}")]
+    Spawn { value: String, error: io::Error },
+    #[error("the command was ended by a signal")]
+    Signalled,
+}
+
 impl Network for HostNetwork {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move { Ok(Box::new(TcpStream::connect(address).await?) as _) })
@@ -36,7 +56,7 @@ impl Network for HostNetwork {
 pub(super) async fn run(spec: &LaunchSpec, probe: &Probe, timeout: Duration) -> ProbeResult {
     let work = async {
         match probe {
-            Probe::Command(command) => command_probe(spec, command).await.unwrap_or_else(ProbeResult::Failed),
+            Probe::Command(command) => command_probe(spec, command).await.unwrap_or_else(failed),
             over_network => connect(&HostNetwork, over_network).await,
         }
     };
@@ -60,10 +80,14 @@ pub async fn connect(network: &dyn Network, probe: &Probe) -> ProbeResult {
         Probe::Tcp { port, ipv6 } => ProbeResult::Tcp(network.connect(loopback(*port, *ipv6)).await.is_ok()),
         Probe::Http { scheme, port, path, ipv6 } => {
             let found = http(network, loopback(*port, *ipv6), scheme == "https", path).await;
-            found.map_or_else(ProbeResult::Failed, |code| ProbeResult::Http(u32::from(code)))
+            found.map_or_else(failed, |code| ProbeResult::Http(u32::from(code)))
         }
         Probe::Command(_) => ProbeResult::Failed("a command check cannot run over the network".to_owned()),
     }
+}
+
+fn failed(error: ProbeError) -> ProbeResult {
+    ProbeResult::Failed(error.to_string())
 }
 
 fn loopback(port: u16, ipv6: bool) -> SocketAddr {
@@ -75,13 +99,17 @@ fn loopback(port: u16, ipv6: bool) -> SocketAddr {
 }
 
 /// Sends a GET request and returns the status. Follows redirects to paths of the same address.
-async fn http(network: &dyn Network, address: SocketAddr, uses_tls: bool, path: &str) -> Result<u16, String> {
+async fn http(
+    network: &dyn Network,
+    address: SocketAddr,
+    uses_tls: bool,
+    path: &str,
+) -> Result<u16, ProbeError> {
     let mut path = path.to_owned();
     for _ in 0..=MAX_REDIRECTS {
-        let stream = network.connect(address).await.map_err(|error| format!("{address}: {error}"))?;
-        let found = http_check::get(stream, uses_tls, &address.to_string(), &path)
-            .await
-            .map_err(|error| error.to_string())?;
+        let stream =
+            network.connect(address).await.map_err(|error| ProbeError::Connect { address, error })?;
+        let found = http_check::get(stream, uses_tls, &address.to_string(), &path).await?;
         let response = &found.response;
         let location = response.headers().get("location").and_then(|value| value.to_str().ok());
         match location.filter(|_| response.status().is_redirection()) {
@@ -89,14 +117,14 @@ async fn http(network: &dyn Network, address: SocketAddr, uses_tls: bool, path: 
             _ => return Ok(response.status().as_u16()),
         }
     }
-    Err(format!("more than {MAX_REDIRECTS} redirects"))
+    Err(ProbeError::TooManyRedirects)
 }
 
 /// Runs a command with the task's environment, working directory and user.
-async fn command_probe(spec: &LaunchSpec, command: &CommandInfo) -> Result<ProbeResult, String> {
-    let account = spec.user.as_deref().map(users::find).transpose().map_err(|error| error.to_string())?;
-    let sandbox =
-        OpenSandbox::open(&spec.sandbox).map_err(|error| format!("{}: {error}", spec.sandbox.display()))?;
+async fn command_probe(spec: &LaunchSpec, command: &CommandInfo) -> Result<ProbeResult, ProbeError> {
+    let account = spec.user.as_deref().map(users::find).transpose()?;
+    let sandbox = OpenSandbox::open(&spec.sandbox)
+        .map_err(|error| ProbeError::Sandbox { path: spec.sandbox.clone(), error })?;
     let value = command.value.clone().unwrap_or_default();
     let mut process = if command.shell.unwrap_or(true) {
         let mut shell = tokio::process::Command::new("/bin/sh");
@@ -119,11 +147,11 @@ async fn command_probe(spec: &LaunchSpec, command: &CommandInfo) -> Result<Probe
     if let Some(account) = account.filter(|account| *account != users::own()) {
         process.uid(account.uid).gid(account.gid);
     }
-    let not_run = |error: io::Error| format!("{value:?} cannot be run: {error}");
+    let not_run = |error: io::Error| ProbeError::Spawn { value: value.clone(), error };
     let mut child = process.spawn().map_err(not_run)?;
     // Kill the command's process group also when this future is dropped, because of a timeout or the agent's end.
     let _all = KillGroupOnDrop(child.id().and_then(|pid| i32::try_from(pid).ok()));
-    let code = child.wait().await.map_err(not_run)?.code().ok_or("the command was ended by a signal")?;
+    let code = child.wait().await.map_err(not_run)?.code().ok_or(ProbeError::Signalled)?;
     Ok(ProbeResult::Command { code, output: String::new() })
 }
 

@@ -201,6 +201,22 @@ fn connection_lost(error: &io::Error) -> ExecError {
     ExecError::Failed(format!("the connection to the terminal broke: {error}"))
 }
 
+impl ExecError {
+    /// [`Self::Failed`] with the text of its cause, which may travel to another machine.
+    #[must_use]
+    pub fn failed(cause: impl std::error::Error) -> Self {
+        Self::Failed(cause.to_string())
+    }
+}
+
+impl AttachError {
+    /// [`Self::Failed`] with the text of its cause.
+    #[must_use]
+    pub fn failed(cause: impl std::error::Error) -> Self {
+        Self::Failed(cause.to_string())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::watch;

@@ -93,6 +93,15 @@ pub struct LaunchSpec {
     pub grace_seconds: Option<i64>,
 }
 
+/// What is wrong with a limit in `rlimit_info`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RlimitError {
+    #[error("a limit in 'rlimit_info' has no type")]
+    NoType,
+    #[error("{kind} in 'rlimit_info' needs a 'soft' value up to its 'hard' one, or neither for no limit")]
+    InvalidValues { kind: &'static str },
+}
+
 impl LaunchSpec {
     /// Set if the container outlives its task.
     #[must_use]
@@ -117,16 +126,14 @@ pub type Rlimit = (String, Option<(u64, u64)>);
 ///
 /// # Errors
 /// A limit has no type, only one of its values, or a soft value above the hard one.
-pub(crate) fn rlimits(container: &v1::ContainerInfo) -> Result<Vec<Rlimit>, String> {
+pub(crate) fn rlimits(container: &v1::ContainerInfo) -> Result<Vec<Rlimit>, RlimitError> {
     let read = |limit: &v1::r_limit_info::RLimit| {
         let kind = limit.r#type().as_str_name();
-        let name = kind.strip_prefix("RLMT_").ok_or("a limit in 'rlimit_info' has no type")?;
+        let name = kind.strip_prefix("RLMT_").ok_or(RlimitError::NoType)?;
         match (limit.soft, limit.hard) {
             (None, None) => Ok((name.to_owned(), None)),
             (Some(soft), Some(hard)) if soft <= hard => Ok((name.to_owned(), Some((soft, hard)))),
-            _ => Err(format!(
-                "{kind} in 'rlimit_info' needs a 'soft' value up to its 'hard' one, or neither for no limit"
-            )),
+            _ => Err(RlimitError::InvalidValues { kind }),
         }
     };
     container.rlimit_info.iter().flat_map(|info| &info.rlimits).map(read).collect()
@@ -222,6 +229,20 @@ pub enum LaunchFailure {
     /// the executor).
     #[error("{0}")]
     Start(String),
+}
+
+impl LaunchFailure {
+    /// [`Self::Prepare`] with the text of its cause, which becomes the message of the task's status.
+    #[must_use]
+    pub fn prepare(cause: impl std::error::Error) -> Self {
+        Self::Prepare(cause.to_string())
+    }
+
+    /// [`Self::Start`] with the text of its cause.
+    #[must_use]
+    pub fn start(cause: impl std::error::Error) -> Self {
+        Self::Start(cause.to_string())
+    }
 }
 
 /// How a container's first process ended.

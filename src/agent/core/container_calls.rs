@@ -25,7 +25,8 @@ use super::io::{Effect, ReplyId};
 use super::launch_specs::{self};
 use super::operator_containers::{Awaited, OperatorContainer, Removal};
 use super::operator_io::{
-    ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SessionStart,
+    ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SandboxRemovalError,
+    SessionStart,
 };
 use super::operator_launch_specs;
 use super::sandbox_paths::container_sandbox;
@@ -203,7 +204,7 @@ impl Agent {
             None => None,
         };
         let spec = operator_launch_specs::of_launch(&self.config, agent_id, launch, parent.as_ref(), id);
-        spec.map_err(ApiError::Invalid)
+        spec.map_err(|error| ApiError::Invalid(error.to_string()))
     }
 
     fn open_session(&mut self, launch: &LaunchNestedContainerSession) -> Result<ContainerAnswer, ApiError> {
@@ -231,7 +232,8 @@ impl Agent {
             return Err(ApiError::Invalid(format!("there is no running container {above} for the session")));
         };
         let (parent, kind) = (parent.container_id.clone(), parent.kind);
-        let command = operator_launch_specs::session_command(launch).map_err(ApiError::Invalid)?;
+        let command = operator_launch_specs::session_command(launch)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
         self.operator_containers.make_room()?;
         let container_id = self.new_container_id();
         self.operator_containers.insert(path, OperatorContainer::new(container_id.clone(), None));
@@ -273,7 +275,7 @@ impl Agent {
         Ok(None)
     }
 
-    fn on_sandbox_removed(&mut self, id: &ContainerId, result: Result<(), String>, now: Now) {
+    fn on_sandbox_removed(&mut self, id: &ContainerId, result: Result<(), SandboxRemovalError>, now: Now) {
         let Some((path, removal)) = self.operator_containers.take_removal(id) else { return };
         if let Err(problem) = result {
             let problem = format!("the sandbox of {path} cannot be removed: {problem}");

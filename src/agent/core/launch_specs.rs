@@ -17,7 +17,7 @@ use super::executors::ExecutorKey;
 use super::mesos_container::{add_gpus, in_image, kind_of};
 use super::sandbox_paths::{container_sandbox, executor_sandbox};
 use super::state::Agent;
-use super::volumes::{self, Sandboxes};
+use super::volumes::{self, Sandboxes, VolumeError};
 use super::{environment, secrets};
 
 /// Number of lines and columns of a terminal whose size the framework does not say.
@@ -154,7 +154,7 @@ pub(super) fn group_task_mounts(
     executor: &v1::ExecutorInfo,
     info: &v1::TaskInfo,
     sandbox: &Path,
-) -> Result<Vec<SharedDirectory>, String> {
+) -> Result<Vec<SharedDirectory>, VolumeError> {
     let above = run.sandbox(&config.work_dir);
     let of_executor = Sandboxes { work_dir: &config.work_dir, own: &above, parent: None };
     let shared = volumes::mounts(&executor.resources, executor.container.as_ref(), &of_executor)?;

@@ -6,6 +6,7 @@ use mesita_api::v1::container_info::DockerInfo;
 use mesita_api::v1::container_info::docker_info::{Network, PortMapping};
 
 use super::container::Kind;
+use super::definition_error::DefinitionError;
 use super::environment::DOCKER_SANDBOX;
 
 /// Whether a container runs as a plain process or through the Docker engine.
@@ -32,7 +33,7 @@ fn has_image(container: &v1::ContainerInfo) -> bool {
 pub(super) fn in_image(
     container: &v1::ContainerInfo,
     command: &v1::CommandInfo,
-) -> Result<(v1::ContainerInfo, v1::CommandInfo), String> {
+) -> Result<(v1::ContainerInfo, v1::CommandInfo), DefinitionError> {
     if !has_image(container) {
         return Ok((v1::ContainerInfo { mesos: None, ..container.clone() }, command.clone()));
     }
@@ -72,18 +73,17 @@ fn without_own_name(arguments: &[String]) -> Vec<String> {
 ///
 /// # Errors
 /// The engine cannot provide what the container asks for. The text names it and the remedy.
-pub(super) fn docker_form(container: &v1::ContainerInfo) -> Result<v1::ContainerInfo, String> {
+pub(super) fn docker_form(container: &v1::ContainerInfo) -> Result<v1::ContainerInfo, DefinitionError> {
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
-    let image = image.ok_or("the container has no image")?;
+    let image = image.ok_or(DefinitionError::NoImage)?;
     let docker = image.docker.as_ref().filter(|_| image.r#type == i32::from(v1::image::Type::Docker));
-    let docker = docker.ok_or("images of type APPC are not supported: use an image of type DOCKER")?;
+    let docker = docker.ok_or(DefinitionError::AppcImage)?;
     // After a restart, the agent no longer has the value of the login, and the container does not need it.
     if docker.config.as_ref().is_some_and(|config| config.reference.is_some()) {
-        let problem = "the agent cannot look up the login for the registry: send the secret as a VALUE";
-        return Err(problem.to_owned());
+        return Err(DefinitionError::LoginByReference);
     }
     if container.rlimit_info.is_some() {
-        return Err("'rlimit_info' needs a DOCKER container: use its parameter 'ulimit'".to_owned());
+        return Err(DefinitionError::RlimitsWithImage);
     }
     let mut parameters = isolation_parameters(container)?;
     let (network, network_infos) = joined_network(&container.network_infos, &mut parameters)?;
@@ -124,12 +124,10 @@ fn parameter(key: &str, value: impl Into<String>) -> v1::Parameter {
 fn joined_network(
     infos: &[v1::NetworkInfo],
     parameters: &mut Vec<v1::Parameter>,
-) -> Result<(Network, Vec<v1::NetworkInfo>), String> {
+) -> Result<(Network, Vec<v1::NetworkInfo>), DefinitionError> {
     let names: Option<Vec<&str>> = infos.iter().map(|info| info.name.as_deref()).collect();
     match names.as_deref() {
-        None if infos.len() > 1 => {
-            Err("a container that joins several networks must name each of them".to_owned())
-        }
+        None if infos.len() > 1 => Err(DefinitionError::UnnamedNetwork),
         None | Some([]) => Ok((Network::Host, infos.to_vec())),
         Some([MESOS_BRIDGE]) => Ok((Network::Bridge, infos.to_vec())),
         Some([_, others @ ..]) => {
@@ -140,9 +138,9 @@ fn joined_network(
 }
 
 /// The parameters of a DOCKER container that mean the same as its `linux_info`.
-fn isolation_parameters(container: &v1::ContainerInfo) -> Result<Vec<v1::Parameter>, String> {
+fn isolation_parameters(container: &v1::ContainerInfo) -> Result<Vec<v1::Parameter>, DefinitionError> {
     if let Some(name) = isolation_in(container).filter(|name| !["ipc_mode", "shm_size"].contains(name)) {
-        return Err(format!("'linux_info.{name}' needs a DOCKER container: use its parameters"));
+        return Err(DefinitionError::IsolationWithImage { name });
     }
     let Some(linux) = &container.linux_info else { return Ok(Vec::new()) };
     let mut parameters = Vec::new();
@@ -210,7 +208,7 @@ fn port_mapping(mapping: &v1::network_info::PortMapping) -> PortMapping {
 
 /// A volume as the containerizer takes it. None for paths in sandboxes, which are mounts (`volumes`), and for
 /// `secrets`.
-fn volume(volume: &v1::Volume) -> Option<Result<v1::Volume, String>> {
+fn volume(volume: &v1::Volume) -> Option<Result<v1::Volume, DefinitionError>> {
     let source = volume.source.as_ref();
     if source.is_some_and(|source| source.sandbox_path.is_some() || source.secret.is_some()) {
         return None;
@@ -224,9 +222,7 @@ fn volume(volume: &v1::Volume) -> Option<Result<v1::Volume, String>> {
         return Some(Ok(volume.clone()));
     }
     let path = &volume.container_path;
-    Some(Err(format!(
-        "the volume {path:?} has a source that is not supported: use a host path or a Docker volume"
-    )))
+    Some(Err(DefinitionError::UnsupportedVolumeSource { path: path.clone() }))
 }
 
 #[cfg(test)]
@@ -334,7 +330,7 @@ mod tests {
         let login = with_value(SecretValue::new(b"{}".to_vec()));
         assert!(form(login.clone()).is_ok());
         assert!(form(v1::Secret { value: None, ..login }).is_ok());
-        assert!(form(reference("login")).is_err_and(|problem| problem.contains("VALUE")));
+        assert!(form(reference("login")).is_err_and(|problem| problem.to_string().contains("VALUE")));
     }
 
     #[test]
@@ -342,7 +338,7 @@ mod tests {
         let refused = |change: fn(&mut v1::ContainerInfo)| {
             let mut info = container();
             change(&mut info);
-            docker_form(&info).expect_err("refused")
+            docker_form(&info).expect_err("refused").to_string()
         };
         let appc = |info: &mut v1::ContainerInfo| {
             info.mesos = Some(v1::container_info::MesosInfo { image: Some(v1::Image::default()) });

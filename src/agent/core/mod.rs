@@ -51,6 +51,7 @@ mod container_path;
 mod containers;
 pub mod copies;
 mod custom_executors;
+mod definition_error;
 mod drain;
 mod environment;
 mod executor_api;
@@ -98,8 +99,8 @@ pub use io::{ConnId, Effect, Input, ReplyId};
 pub use launch_specs::of_scratch_task;
 pub use metrics::AgentMetrics;
 pub use operator_io::{
-    ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SessionCommand,
-    SessionStart,
+    ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SandboxRemovalError,
+    SessionCommand, SessionStart,
 };
 pub use recover::CheckpointError;
 pub use state::Agent;

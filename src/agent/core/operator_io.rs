@@ -33,7 +33,7 @@ pub enum OperatorInput {
         /// The container.
         container_id: ContainerId,
         /// Why the sandbox could not be removed.
-        result: Result<(), String>,
+        result: Result<(), SandboxRemovalError>,
     },
     /// The command of a session ended, or did not start.
     SessionEnded {
@@ -128,4 +128,12 @@ pub enum OperatorEffect {
         /// Its sandbox.
         sandbox: PathBuf,
     },
+}
+
+/// Why the sandbox of an ended container is still there.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SandboxRemovalError {
+    /// The file system has refused, with this text. A core holds no errors of the system.
+    #[error("{0}")]
+    FileSystem(String),
 }

@@ -10,6 +10,7 @@ use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
 use super::config::Config;
 use super::container::{Kind, LaunchSpec, UNLIMITED};
+use super::definition_error::DefinitionError;
 use super::launch_specs::{ExecutorRun, base, limit_of, terminal_size};
 use super::mesos_container::kind_of;
 use super::operator_io::SessionCommand;
@@ -27,7 +28,7 @@ pub(super) fn of_launch(
     launch: &LaunchContainer,
     parent: Option<&LaunchSpec>,
     container_id: ContainerId,
-) -> Result<LaunchSpec, String> {
+) -> Result<LaunchSpec, DefinitionError> {
     let command = launch.command.clone().unwrap_or_default();
     let container = launch.container.as_ref();
     check(&command, container, parent)?;
@@ -69,7 +70,7 @@ fn check(
     command: &v1::CommandInfo,
     container: Option<&v1::ContainerInfo>,
     parent: Option<&LaunchSpec>,
-) -> Result<(), String> {
+) -> Result<(), DefinitionError> {
     secrets::refuse(Some(command), container)?;
     if let Some(problem) = container.and_then(unsupported::container_problem) {
         return Err(problem);
@@ -78,22 +79,19 @@ fn check(
         return Ok(());
     }
     if parent.is_some_and(|parent| parent.kind == Kind::Docker) {
-        return Err(
-            "a process without an image cannot run in a Docker container: use LAUNCH_NESTED_CONTAINER_SESSION, or give the new container an image"
-                .to_owned(),
-        );
+        return Err(DefinitionError::ProcessInDockerContainer);
     }
     if command.value.as_deref().unwrap_or_default().is_empty() {
-        return Err("Expecting 'command.value' to be present: the container has no image".to_owned());
+        return Err(DefinitionError::NoCommand);
     }
     Ok(())
 }
 
 /// Replaces the resources of the parent by those that the caller asks for.
-fn with_resources(spec: LaunchSpec, launch: &LaunchContainer) -> Result<LaunchSpec, String> {
-    let resources = Resources::from_wire(&launch.resources).map_err(|error| error.to_string())?;
+fn with_resources(spec: LaunchSpec, launch: &LaunchContainer) -> Result<LaunchSpec, DefinitionError> {
+    let resources = Resources::from_wire(&launch.resources)?;
     if !resources.reserved().is_empty() || !resources.revocable().is_empty() {
-        return Err("the resources of a container must be neither reserved nor revocable".to_owned());
+        return Err(DefinitionError::ReservedResources);
     }
     let limit = |name: &str| limit_of(&launch.limits, name);
     if resources.is_empty() {
@@ -119,19 +117,21 @@ fn with_resources(spec: LaunchSpec, launch: &LaunchContainer) -> Result<LaunchSp
 ///
 /// # Errors
 /// The caller asks for something that only a container of its own can have.
-pub(super) fn session_command(launch: &LaunchNestedContainerSession) -> Result<SessionCommand, String> {
+pub(super) fn session_command(
+    launch: &LaunchNestedContainerSession,
+) -> Result<SessionCommand, DefinitionError> {
     let container = launch.container.as_ref();
     if kind_of(container) == Kind::Docker {
-        return Err("a session runs in the container of its parent: leave out the image".to_owned());
+        return Err(DefinitionError::SessionWithImage);
     }
     let command = launch.command.as_ref();
     secrets::refuse(command, container)?;
     let value = command.and_then(|command| command.value.clone()).filter(|value| !value.is_empty());
     let (Some(command), Some(value)) = (command, value) else {
-        return Err("Expecting 'launch_nested_container_session.command.value' to be present".to_owned());
+        return Err(DefinitionError::SessionWithoutCommand);
     };
     if !command.uris.is_empty() {
-        return Err("a session cannot fetch files: leave out 'command.uris'".to_owned());
+        return Err(DefinitionError::SessionWithUris);
     }
     let argv = if command.shell() {
         vec!["/bin/sh".to_owned(), "-c".to_owned(), value]

@@ -9,6 +9,7 @@ use mesita_api::v1;
 use mesita_base::id::ContainerId;
 
 use super::container::{ContainerSecrets, SecretFile};
+use super::definition_error::DefinitionError;
 use super::sandbox_paths::SECRETS;
 
 /// The secrets that a task's container gets.
@@ -54,11 +55,11 @@ pub(super) fn text_of(variable: &v1::environment::Variable) -> Option<String> {
 pub(super) fn refuse(
     command: Option<&v1::CommandInfo>,
     container: Option<&v1::ContainerInfo>,
-) -> Result<(), String> {
+) -> Result<(), DefinitionError> {
     let environment = command.and_then(|command| command.environment.as_ref());
     let in_variables = environment.is_some_and(|environment| environment.variables.iter().any(is_secret));
     if in_variables || container.is_some_and(has_secret_volume) {
-        return Err("only tasks can have secrets: write the value to the container's input".to_owned());
+        return Err(DefinitionError::SecretsWithoutTask);
     }
     Ok(())
 }

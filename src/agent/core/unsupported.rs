@@ -9,11 +9,12 @@ use mesita_api::v1::{self, TaskState as State};
 
 use super::config::Config;
 use super::container::Kind;
+use super::definition_error::DefinitionError;
 use super::launch_specs::{self, ExecutorRun};
 use super::mesos_container::{docker_form, isolation_in, kind_of};
 use super::streams::NewStatus;
 use super::terminal_status::launch_failed;
-use super::volumes::{self, Sandboxes};
+use super::volumes::{self, Sandboxes, VolumeError};
 
 /// The terminal status of a command task that cannot run here.
 pub(super) fn status_of_command(info: &v1::TaskInfo, config: &Config, sandbox: &Path) -> Option<NewStatus> {
@@ -53,8 +54,7 @@ pub(super) fn status_of_executor(
     let sandbox = run.sandbox(&config.work_dir);
     let sandboxes = Sandboxes { work_dir: &config.work_dir, own: &sandbox, parent: None };
     let mounts = volumes::mounts(&info.resources, info.container.as_ref(), &sandboxes);
-    let problem = mounts.err().or_else(|| info.container.as_ref().and_then(container_problem));
-    problem.map(launch_failed)
+    status_of_container(info.container.as_ref(), mounts.err())
 }
 
 fn invalid(message: String) -> NewStatus {
@@ -62,7 +62,7 @@ fn invalid(message: String) -> NewStatus {
 }
 
 /// `problem` is that of the task's volumes.
-fn status_of_task(info: &v1::TaskInfo, problem: Option<String>) -> Option<NewStatus> {
+fn status_of_task(info: &v1::TaskInfo, problem: Option<VolumeError>) -> Option<NewStatus> {
     if let Err(problem) = TaskLabels::of(info) {
         return Some(invalid(problem));
     }
@@ -71,11 +71,22 @@ fn status_of_task(info: &v1::TaskInfo, problem: Option<String>) -> Option<NewSta
         let message = "a shell command needs a value";
         return Some(NewStatus::of_agent(State::TaskFailed, Reason::ExecutorTerminated, message));
     }
-    problem.or_else(|| info.container.as_ref().and_then(container_problem)).map(launch_failed)
+    status_of_container(info.container.as_ref(), problem)
+}
+
+fn status_of_container(
+    container: Option<&v1::ContainerInfo>,
+    of_volumes: Option<VolumeError>,
+) -> Option<NewStatus> {
+    let problem = match of_volumes {
+        Some(problem) => problem.into(),
+        None => container_problem(container?)?,
+    };
+    Some(launch_failed(problem.to_string()))
 }
 
 /// Why the agent cannot provide a container.
-pub(super) fn container_problem(container: &v1::ContainerInfo) -> Option<String> {
+pub(super) fn container_problem(container: &v1::ContainerInfo) -> Option<DefinitionError> {
     if container.r#type == i32::from(v1::container_info::Type::Docker) {
         // The containerizer checks these.
         return None;
@@ -84,7 +95,7 @@ pub(super) fn container_problem(container: &v1::ContainerInfo) -> Option<String>
         return docker_form(container).err();
     }
     if let Err(problem) = super::container::rlimits(container) {
-        return Some(problem);
+        return Some(problem.into());
     }
     // Without a name, the container uses the network of the host, and Mesos ignores port mappings.
     let has_own_network = |network: &v1::NetworkInfo| network.name.is_some();
@@ -94,7 +105,5 @@ pub(super) fn container_problem(container: &v1::ContainerInfo) -> Option<String>
     ];
     let name = asked.iter().find(|(_, is_asked)| *is_asked).map(|(name, _)| (*name).to_owned());
     let name = name.or_else(|| isolation_in(container).map(|name| format!("linux_info.{name}")))?;
-    Some(format!(
-        "a process without an image cannot have '{name}': give the container an image, or leave it out"
-    ))
+    Some(DefinitionError::NeedsImage { name })
 }

@@ -4,7 +4,7 @@
 use std::path::{Component, Path, PathBuf};
 use std::slice;
 
-use mesita_api::resources::Resources;
+use mesita_api::resources::{ResourceError, Resources};
 use mesita_api::v1;
 use mesita_api::v1::volume::source::sandbox_path::Type as SandboxType;
 
@@ -20,6 +20,38 @@ pub(super) struct Sandboxes<'a> {
     pub(super) parent: Option<(&'a Path, &'a [SharedDirectory])>,
 }
 
+/// Why the agent cannot provide a volume. `name` is the volume's path in the container.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum VolumeError {
+    #[error(transparent)]
+    Resources(#[from] ResourceError),
+    #[error("the persistent volume {id:?} lies on a disk without a directory: use another disk")]
+    DiskWithoutDirectory { id: String },
+    #[error("the volume {name:?} {problem}")]
+    SandboxPath { name: String, problem: SandboxPathError },
+    #[error("the host path of the volume {name:?} must not contain '..'")]
+    HostPathLeadsUp { name: String },
+    #[error("the volume {name:?} needs a host path, or a container with an image")]
+    NoHostPath { name: String },
+    #[error("the volume {name:?} can be read-only only in a container with an image")]
+    ReadOnlyWithoutImage { name: String },
+    #[error("the container path of the volume {name:?} must not be empty or contain '..'")]
+    InvalidContainerPath { name: String },
+    #[error("the volume {name:?} needs a container with an image, or a relative container path")]
+    AbsolutePathWithoutImage { name: String },
+}
+
+/// What is wrong with a volume whose source is a path in a sandbox.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum SandboxPathError {
+    #[error("must have a relative path without '..' in the sandbox")]
+    LeadsOut,
+    #[error("has a path in the sandbox of an executor: only task groups have that")]
+    NoParent,
+    #[error("has a path in a sandbox, but no type: use SELF or PARENT")]
+    NoType,
+}
+
 /// The directories that a container gets because of its resources and volumes.
 ///
 /// # Errors
@@ -28,7 +60,7 @@ pub(super) fn mounts(
     resources: &[v1::Resource],
     container: Option<&v1::ContainerInfo>,
     sandboxes: &Sandboxes<'_>,
-) -> Result<Vec<SharedDirectory>, String> {
+) -> Result<Vec<SharedDirectory>, VolumeError> {
     let kind = kind_of(container);
     let mut persistent_volumes = Vec::new();
     for resource in resources.iter().filter(|resource| resource.disk.is_some()) {
@@ -45,14 +77,12 @@ pub(super) fn mounts(
 }
 
 /// The directory of a persistent volume; none for a disk without a volume.
-fn persistent(resource: &v1::Resource, work_dir: &Path) -> Result<Option<SharedDirectory>, String> {
-    let resources = Resources::from_wire(slice::from_ref(resource)).map_err(|error| error.to_string())?;
+fn persistent(resource: &v1::Resource, work_dir: &Path) -> Result<Option<SharedDirectory>, VolumeError> {
+    let resources = Resources::from_wire(slice::from_ref(resource))?;
     let Some(volume) = resources.persistent_volumes().pop() else { return Ok(None) };
     let Some(directory) = volume.directory else {
         let id = volume.id;
-        return Err(format!(
-            "the persistent volume {id:?} lies on a disk without a directory: use another disk"
-        ));
+        return Err(VolumeError::DiskWithoutDirectory { id });
     };
     let host_path = work_dir.join(directory);
     Ok(Some(SharedDirectory {
@@ -71,16 +101,16 @@ fn shared(
     kind: Kind,
     sandboxes: &Sandboxes<'_>,
     persistent_volumes: &[SharedDirectory],
-) -> Result<Option<SharedDirectory>, String> {
+) -> Result<Option<SharedDirectory>, VolumeError> {
     let name = &volume.container_path;
     let source = volume.source.as_ref();
     if source.is_some_and(|source| source.secret.is_some()) {
         return check_path(name, kind).map(|()| None);
     }
     let sandbox_path = source.and_then(|source| source.sandbox_path.as_ref());
-    let (host_path, above) = if let Some(path) = sandbox_path {
+    let (host_path, enclosing) = if let Some(path) = sandbox_path {
         in_sandbox(path, sandboxes, persistent_volumes)
-            .map_err(|problem| format!("the volume {name:?} {problem}"))?
+            .map_err(|problem| VolumeError::SandboxPath { name: name.clone(), problem })?
     } else if kind == Kind::Docker {
         return Ok(None);
     } else {
@@ -89,16 +119,16 @@ fn shared(
         match path {
             Some(path) if path.is_absolute() => (path.to_owned(), None),
             Some(path) if is_below(path) => in_directory(path, persistent_volumes, sandboxes.own),
-            Some(_) => return Err(format!("the host path of the volume {name:?} must not contain '..'")),
+            Some(_) => return Err(VolumeError::HostPathLeadsUp { name: name.clone() }),
             None => {
-                return Err(format!("the volume {name:?} needs a host path, or a container with an image"));
+                return Err(VolumeError::NoHostPath { name: name.clone() });
             }
         }
     };
     let is_read_only =
-        volume.mode == i32::from(v1::volume::Mode::Ro) || above.is_some_and(|one| one.is_read_only);
+        volume.mode == i32::from(v1::volume::Mode::Ro) || enclosing.is_some_and(|one| one.is_read_only);
     let container_path = name.clone();
-    let volume = above.and_then(|directory| directory.volume.clone());
+    let volume = enclosing.and_then(|directory| directory.volume.clone());
     Ok(Some(SharedDirectory { host_path, volume, container_path, is_read_only, is_exclusive: false }))
 }
 
@@ -108,19 +138,17 @@ fn in_sandbox<'a>(
     wanted: &v1::volume::source::SandboxPath,
     sandboxes: &Sandboxes<'a>,
     persistent_volumes: &'a [SharedDirectory],
-) -> Result<(PathBuf, Option<&'a SharedDirectory>), &'static str> {
+) -> Result<(PathBuf, Option<&'a SharedDirectory>), SandboxPathError> {
     let path = Path::new(&wanted.path);
     if !is_below(path) {
-        return Err("must have a relative path without '..' in the sandbox");
+        return Err(SandboxPathError::LeadsOut);
     }
     match (wanted.r#type(), sandboxes.parent) {
         (SandboxType::Self_, _) => Ok(in_directory(path, persistent_volumes, sandboxes.own)),
         // A default executor has no process, so the volumes in its sandbox exist only in its description.
         (SandboxType::Parent, Some((parent, directories))) => Ok(in_directory(path, directories, parent)),
-        (SandboxType::Parent, None) => {
-            Err("has a path in the sandbox of an executor: only task groups have that")
-        }
-        (SandboxType::Unknown, _) => Err("has a path in a sandbox, but no type: use SELF or PARENT"),
+        (SandboxType::Parent, None) => Err(SandboxPathError::NoParent),
+        (SandboxType::Unknown, _) => Err(SandboxPathError::NoType),
     }
 }
 
@@ -142,25 +170,23 @@ fn is_below(path: &Path) -> bool {
     path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
 }
 
-fn check(mount: &SharedDirectory, kind: Kind) -> Result<(), String> {
+fn check(mount: &SharedDirectory, kind: Kind) -> Result<(), VolumeError> {
     let name = &mount.container_path;
     check_path(name, kind)?;
     if kind == Kind::Process && mount.is_read_only {
-        return Err(format!("the volume {name:?} can be read-only only in a container with an image"));
+        return Err(VolumeError::ReadOnlyWithoutImage { name: name.clone() });
     }
     Ok(())
 }
 
 /// Checks where a container wants to have a volume.
-fn check_path(name: &str, kind: Kind) -> Result<(), String> {
+fn check_path(name: &str, kind: Kind) -> Result<(), VolumeError> {
     let path = Path::new(name);
     if name.is_empty() || !(path.is_absolute() || is_below(path)) {
-        return Err(format!("the container path of the volume {name:?} must not be empty or contain '..'"));
+        return Err(VolumeError::InvalidContainerPath { name: name.to_owned() });
     }
     if kind == Kind::Process && path.is_absolute() {
-        return Err(format!(
-            "the volume {name:?} needs a container with an image, or a relative container path"
-        ));
+        return Err(VolumeError::AbsolutePathWithoutImage { name: name.to_owned() });
     }
     Ok(())
 }
@@ -259,7 +285,9 @@ mod tests {
             assert_eq!(second.volume.as_deref(), Some(Path::new("/work/volumes/roles/eng web/p")));
         }
         let read_only = [volume(v1::volume::Mode::Ro)];
-        assert!(mounts(&read_only, None, &sandboxes).expect_err("a process").contains("read-only"));
+        assert!(
+            mounts(&read_only, None, &sandboxes).expect_err("a process").to_string().contains("read-only")
+        );
         let docker = v1::ContainerInfo {
             r#type: v1::container_info::Type::Docker.into(),
             docker: Some(v1::container_info::DockerInfo::default()),
@@ -267,13 +295,14 @@ mod tests {
         };
         assert!(mounts(&read_only, Some(&docker), &sandboxes).expect("supported")[0].is_read_only);
         let invalid = v1::Resource { reservations: Vec::new(), ..volume(v1::volume::Mode::Rw) };
-        assert!(mounts(&[invalid], None, &sandboxes).expect_err("invalid").contains("reserved"));
+        assert!(mounts(&[invalid], None, &sandboxes).expect_err("invalid").to_string().contains("reserved"));
     }
 
     #[test]
     fn processes_cannot_have_absolute_or_read_only_volumes() {
         let sandboxes = Sandboxes { work_dir: Path::new("/work"), own: Path::new("/box"), parent: None };
-        let refused = |volume| mounts(&[], Some(&process(volume)), &sandboxes).expect_err("refused");
+        let refused =
+            |volume| mounts(&[], Some(&process(volume)), &sandboxes).expect_err("refused").to_string();
         let host_path = |container_path: &str, mode: v1::volume::Mode| v1::Volume {
             container_path: container_path.to_owned(),
             host_path: Some("/srv".to_owned()),

@@ -458,8 +458,7 @@ impl AgentLoop {
         let container_id = spec.container_id.clone();
         let containerizer = match self.containerizer_for(&spec) {
             Ok(containerizer) => containerizer,
-            Err(reason) => {
-                let failure = LaunchFailure::Prepare(reason);
+            Err(failure) => {
                 // Cannot fail: the loop holds the receiver.
                 let _ = state.events.send(LoopEvent::Input(Input::LaunchFailed { container_id, failure }));
                 return;
@@ -506,16 +505,16 @@ impl AgentLoop {
     }
 
     /// The containerizer for a task, or the reason why this agent cannot run the task.
-    fn containerizer_for(&self, spec: &LaunchSpec) -> Result<Arc<dyn Containerizer>, String> {
+    fn containerizer_for(&self, spec: &LaunchSpec) -> Result<Arc<dyn Containerizer>, LaunchFailure> {
         // The master may not know about the shortage yet.
         if let Some(shortage) = self.shortage() {
-            return Err(shortage.to_string());
+            return Err(LaunchFailure::prepare(shortage));
         }
         let without = match spec.kind {
             Kind::Docker => "this agent cannot run docker tasks: it was built without the feature docker",
             Kind::Process => "this agent runs only docker tasks: give the task an image",
         };
-        self.containerizers.get(&spec.kind).cloned().ok_or_else(|| without.to_owned())
+        self.containerizers.get(&spec.kind).cloned().ok_or_else(|| LaunchFailure::Prepare(without.to_owned()))
     }
 
     /// Runs a containerizer operation in the background. Its result becomes the next input.

@@ -9,7 +9,9 @@ use mesita_os::beneath;
 use tokio::sync::{mpsc, oneshot};
 
 use super::inbox::LoopEvent;
-use crate::core::{ContainerAnswer, ContainerCall, Input, OperatorEffect, OperatorInput, ReplyId};
+use crate::core::{
+    ContainerAnswer, ContainerCall, Input, OperatorEffect, OperatorInput, ReplyId, SandboxRemovalError,
+};
 
 /// A request to the agent's loop that concerns the containers of the operator API.
 pub(super) enum OperatorRequest {
@@ -72,7 +74,8 @@ impl OperatorCalls {
             OperatorEffect::RemoveSandbox { container_id, sandbox } => {
                 let (events, work_dir) = (self.events.clone(), work_dir.to_owned());
                 tokio::task::spawn_blocking(move || {
-                    let result = remove_sandbox(&work_dir, &sandbox).map_err(|error| error.to_string());
+                    let result = remove_sandbox(&work_dir, &sandbox)
+                        .map_err(|error| SandboxRemovalError::FileSystem(error.to_string()));
                     // Fails if the loop has ended.
                     let _ = events.send(event(OperatorInput::SandboxRemoved { container_id, result }));
                 });

@@ -8,6 +8,7 @@ use mesita_api::task_labels::SelinuxLabels;
 use mesita_api::v1;
 
 use super::container_plan::SANDBOX_PATH;
+use super::mount_error::MountError;
 use super::ownership::UsedData;
 
 /// A path of the host, or a volume, in a container.
@@ -34,12 +35,13 @@ impl Bind {
     }
 
     /// Creates a missing folder of the host. The engine does that only for the short form. Blocks.
-    pub(super) fn create_source(&self) -> Result<(), String> {
+    pub(super) fn create_source(&self) -> Result<(), MountError> {
         let path = Path::new(&self.source);
         if self.has_short_form() || !path.is_absolute() || path.exists() {
             return Ok(());
         }
-        std::fs::create_dir_all(path).map_err(|error| format!("cannot create {}: {error}", self.source))
+        std::fs::create_dir_all(path)
+            .map_err(|error| MountError::CreateSource { path: path.to_owned(), error })
     }
 }
 
@@ -63,7 +65,7 @@ pub(super) fn add(
     selinux: &SelinuxLabels,
     options: &[BindOptions],
     host: &mut HostConfig,
-) -> Result<(), String> {
+) -> Result<(), MountError> {
     for bind in binds {
         let label = selinux.get(&bind.target);
         let options = options.iter().rfind(|options| options.target == bind.target);
@@ -77,10 +79,7 @@ pub(super) fn add(
             let flags = flags.into_iter().flatten().collect::<Vec<_>>().join(",");
             host.binds.get_or_insert_default().push(format!("{source}:{target}:{flags}"));
         } else if label.is_some() {
-            return Err(format!(
-                "the engine cannot label {source} for SELinux, because this mount has a colon in a path, or the option \
-                 `recursive`; rename it, or label it with chcon"
-            ));
+            return Err(MountError::SelinuxLabel { path: source });
         } else {
             host.mounts.get_or_insert_default().push(Mount {
                 typ: Some(if source.starts_with('/') { MountType::BIND } else { MountType::VOLUME }),
@@ -126,15 +125,15 @@ pub(super) fn data_of(host: &HostConfig) -> Vec<UsedData> {
 pub(super) fn of_volumes(
     container: &v1::ContainerInfo,
     sandbox: &Path,
-    resolve: &mut dyn FnMut(&Path, &str) -> Result<PathBuf, String>,
-) -> Result<Vec<Bind>, String> {
+    resolve: &mut dyn FnMut(&Path, &str) -> Result<PathBuf, MountError>,
+) -> Result<Vec<Bind>, MountError> {
     let mut binds = vec![Bind::new(sandbox, SANDBOX_PATH, false)];
     for volume in &container.volumes {
         let Some(source) = source_of(volume, sandbox)? else { continue };
         let inside = &volume.container_path;
         if !inside.starts_with('/') && volume.host_path.as_deref().is_some_and(|path| !path.starts_with('/'))
         {
-            return Err(format!("the volume {inside:?} has two relative paths; one must be absolute"));
+            return Err(MountError::TwoRelativePaths { inside: inside.clone() });
         }
         // A source that is not an absolute path is the name of a volume.
         let source = if source.is_absolute() { resolve(&source, &absolute(inside))? } else { source };
@@ -144,10 +143,10 @@ pub(super) fn of_volumes(
 }
 
 /// The host path or the name of a volume. None for kinds of volumes that docker tasks do not support.
-fn source_of(volume: &v1::Volume, sandbox: &Path) -> Result<Option<PathBuf>, String> {
+fn source_of(volume: &v1::Volume, sandbox: &Path) -> Result<Option<PathBuf>, MountError> {
     if let Some(path) = &volume.host_path {
         if Path::new(path).components().any(|part| matches!(part, std::path::Component::ParentDir)) {
-            return Err(format!("the host path {path:?} of a volume must not contain '..'"));
+            return Err(MountError::PathLeadsUp { path: path.clone() });
         }
         // An absolute path replaces that of the sandbox.
         return Ok(Some(sandbox.join(path)));
@@ -155,9 +154,9 @@ fn source_of(volume: &v1::Volume, sandbox: &Path) -> Result<Option<PathBuf>, Str
     let docker = volume.source.as_ref().and_then(|source| source.docker_volume.as_ref());
     match (docker, &volume.source) {
         (Some(docker), _) if is_name(&docker.name) => Ok(Some(PathBuf::from(&docker.name))),
-        (Some(docker), _) => Err(format!("{:?} is not a valid name of a volume", docker.name)),
+        (Some(docker), _) => Err(MountError::InvalidVolumeName { name: docker.name.clone() }),
         (None, Some(_)) => Ok(None),
-        (None, None) => Err(format!("the volume {:?} has no source", volume.container_path)),
+        (None, None) => Err(MountError::NoSource { inside: volume.container_path.clone() }),
     }
 }
 
@@ -185,7 +184,8 @@ mod tests {
         assert_eq!((long.source.as_deref(), long.read_only), (Some("/a:b"), Some(true)));
         let sources: Vec<String> = data_of(&host).into_iter().map(|data| data.source).collect();
         assert_eq!(sources, ["/srv", "/a:b"]);
-        let problem = add(vec![bind("/a:b", "/private")], &selinux, &[], &mut host).expect_err("no form");
+        let problem =
+            add(vec![bind("/a:b", "/private")], &selinux, &[], &mut host).expect_err("no form").to_string();
         assert!(problem.contains("/a:b") && problem.contains("SELinux"), "{problem}");
     }
 }

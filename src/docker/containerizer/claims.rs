@@ -26,10 +26,11 @@ use mesita_base::id::ContainerId;
 use mesita_base::time::Clock as _;
 
 use super::containers::{Shared, TaskContext};
+use super::holder_image::HolderImageError;
 use super::ownership::{self, NewContainer, ProjectContainer, Role, UsedData};
 use super::reap::Reaper;
 use super::{holder_image, labels};
-use crate::engine::{EngineError, all_containers, explain, is_absent, is_conflict};
+use crate::engine::{EngineError, Refusal, all_containers, is_absent, is_conflict};
 
 /// The services with data for which this agent has containers.
 #[derive(Default)]
@@ -57,6 +58,29 @@ struct ClaimUse {
     service: ProjectService,
     container_id: ContainerId,
     framework: String,
+}
+
+/// Why a task cannot have its service on this engine.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ClaimError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Image(#[from] HolderImageError),
+    #[error(transparent)]
+    Label(#[from] serde_json::Error),
+    /// `refusal` is from [`ProjectContainer::refusal`], and names the owner and the remedy.
+    #[error("{refusal}")]
+    OtherOwner { refusal: String },
+    #[error(
+        "the service {service} of the project {project} {OTHER_OWNER}: {twin} runs the same command, and both \
+                 would write to {data}. {remedy}"
+    )]
+    SecondWriter { project: String, service: String, twin: &'static str, data: String, remedy: String },
+    #[error("cannot replace the container {name}: {error}")]
+    Replace { name: String, error: EngineError },
+    #[error("cannot reserve the container name {name}: {error}")]
+    Reserve { name: String, error: EngineError },
 }
 
 impl Drop for ClaimUse {
@@ -101,7 +125,7 @@ impl Claims {
 
     /// Refuses a one-off task beside an instance with the same command on the same data, and the reverse. That is the
     /// server of the service a second time, as after `mesita run db` without a command.
-    fn check_twin(&self, service: &ProjectService, own: &ContainerId) -> Result<(), String> {
+    fn check_twin(&self, service: &ProjectService, own: &ContainerId) -> Result<(), ClaimError> {
         let services = self.services();
         let Some((users, user)) =
             services.get(service).and_then(|one| Some((&one.users, one.users.get(own)?)))
@@ -123,10 +147,13 @@ impl Claims {
             ),
             false => ("a task of `mesita run`", "End that task first".to_owned()),
         };
-        Err(format!(
-            "the service {service} of the project {project} {OTHER_OWNER}: {twin} runs the same command, and both \
-             would write to {data}. {remedy}"
-        ))
+        Err(ClaimError::SecondWriter {
+            project: project.clone(),
+            service: service.clone(),
+            twin,
+            data: data.to_owned(),
+            remedy,
+        })
     }
 }
 
@@ -139,7 +166,7 @@ impl TaskContext<'_> {
     pub(super) async fn claim(
         self,
         data: Vec<UsedData>,
-    ) -> Result<(Option<ServiceGuard>, Vec<ProjectContainer>), String> {
+    ) -> Result<(Option<ServiceGuard>, Vec<ProjectContainer>), ClaimError> {
         let Self { shared, spec, .. } = self;
         let Some(service) = &spec.service else { return Ok((None, Vec::new())) };
         let Some(kept) = spec.kept() else {
@@ -157,7 +184,7 @@ impl TaskContext<'_> {
         self,
         service: &TaskService,
         data: Vec<UsedData>,
-    ) -> Result<Option<ServiceGuard>, String> {
+    ) -> Result<Option<ServiceGuard>, ClaimError> {
         let Self { shared, client, spec } = self;
         let Some(guard) = shared.keep_claims(spec, data.clone()) else {
             return self.check_owners(service, &data).await.map(|_| None);
@@ -185,7 +212,7 @@ impl TaskContext<'_> {
     }
 
     /// As [`Self::containers_beside`], but returns whether this cluster has a claim.
-    async fn check_owners(self, service: &TaskService, data: &[UsedData]) -> Result<bool, String> {
+    async fn check_owners(self, service: &TaskService, data: &[UsedData]) -> Result<bool, ClaimError> {
         let containers = self.containers_beside(service, data).await?;
         let mut claims = containers.iter().filter(|found| found.role == Role::Claim);
         Ok(claims.any(|found| {
@@ -199,7 +226,7 @@ impl TaskContext<'_> {
         self,
         service: &TaskService,
         data: &[UsedData],
-    ) -> Result<Vec<ProjectContainer>, String> {
+    ) -> Result<Vec<ProjectContainer>, ClaimError> {
         let Self { shared, client, spec } = self;
         let (project, framework) = (&service.own.project, spec.framework_id.as_str());
         let (name, is_one_off, now) =
@@ -208,10 +235,12 @@ impl TaskContext<'_> {
         let new_container =
             NewContainer { node: &shared.config.owner, framework, service: name, is_one_off, data, now };
         let before = spec.kept().and_then(|kept| kept.takes_over_before);
-        let rivals: Vec<_> =
+        let remaining: Vec<_> =
             containers.iter().filter(|found| !found.is_taken_over(before)).cloned().collect();
-        let verdict = ownership::judge(&new_container, &rivals, &ownership::state_of);
-        for obsolete in verdict.map_err(|holder| holder.refusal(project))? {
+        let verdict = ownership::judge(&new_container, &remaining, &ownership::state_of);
+        for obsolete in
+            verdict.map_err(|holder| ClaimError::OtherOwner { refusal: holder.refusal(project) })?
+        {
             if obsolete.role == Role::Stopped {
                 tracing::warn!(container = %obsolete.name, "replacing a stopped container of another owner; its volumes stay");
             }
@@ -222,11 +251,7 @@ impl TaskContext<'_> {
                     shared.end(&obsolete.id).await
                 }
                 Err(error) => {
-                    return Err(format!(
-                        "cannot replace the container {}: {}",
-                        obsolete.name,
-                        explain(&error)
-                    ));
+                    return Err(ClaimError::Replace { name: obsolete.name.clone(), error: error.into() });
                 }
                 Ok(()) => {}
             }
@@ -235,9 +260,9 @@ impl TaskContext<'_> {
     }
 
     /// Returns false if the name is taken.
-    async fn create_claim(self, name: &str, data: &[UsedData]) -> Result<bool, String> {
+    async fn create_claim(self, name: &str, data: &[UsedData]) -> Result<bool, ClaimError> {
         let Self { shared, client, spec } = self;
-        let data = serde_json::to_string(data).map_err(|error| error.to_string())?;
+        let data = serde_json::to_string(data)?;
         let body = ContainerCreateBody {
             image: Some(holder_image::IMAGE.to_owned()),
             cmd: Some(vec![holder_image::PROGRAM.to_owned()]),
@@ -249,8 +274,11 @@ impl TaskContext<'_> {
         match client.create_container(Some(options), body).await {
             Ok(_) => Ok(true),
             // Podman has no status of its own for this.
-            Err(error) if is_conflict(&error) || explain(&error).contains("already in use") => Ok(false),
-            Err(error) => Err(format!("cannot reserve the container name {name}: {}", explain(&error))),
+            Err(error) if is_conflict(&error) => Ok(false),
+            Err(error) => match EngineError::from(error) {
+                EngineError::Refused { refusal: Refusal::NameTaken, .. } => Ok(false),
+                error => Err(ClaimError::Reserve { name: name.to_owned(), error }),
+            },
         }
     }
 }
@@ -281,7 +309,7 @@ impl Shared {
 
     /// Removes the claims of this cluster on a service, unless one of its containers needs them. That may be a
     /// container of another agent on the same engine.
-    async fn release(&self, service: &ProjectService, framework: &str) -> Result<(), String> {
+    async fn release(&self, service: &ProjectService, framework: &str) -> Result<(), EngineError> {
         let changing = self.claims.lock_of(service);
         let _changing = changing.lock().await;
         let is_needed = |claimed: &ClaimedService| claimed.users.values().any(|user| !user.is_kept);
@@ -303,7 +331,7 @@ impl Shared {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub(super) async fn release_unused_claims(&self) -> Result<(), String> {
+    pub(super) async fn release_unused_claims(&self) -> Result<(), EngineError> {
         let own = format!("{}={}", labels::OWNER, self.config.owner.directory.display());
         for claim in list(self.engine.client().await?, &[&own, labels::CLAIM]).await? {
             let label = |name: &str| claim.labels.as_ref().and_then(|labels| labels.get(name).cloned());
@@ -346,7 +374,7 @@ impl Reaper {
     ) -> Result<Vec<ProjectContainer>, EngineError> {
         let Some(client) = self.client_for("containers").await else { return Ok(Vec::new()) };
         let found = of_project(client, project, seconds(&SystemClock::new())).await;
-        Ok(found.map_err(EngineError::Request)?.into_iter().filter(is_wanted).collect())
+        Ok(found?.into_iter().filter(is_wanted).collect())
     }
 }
 
@@ -370,7 +398,7 @@ pub(super) async fn of_project(
     client: &Docker,
     project: &str,
     now: i64,
-) -> Result<Vec<ProjectContainer>, String> {
+) -> Result<Vec<ProjectContainer>, EngineError> {
     let of_compose = format!("{COMPOSE_PROJECT}={project}");
     let (of_mesita, of_compose) = ([labels::OWNER], [of_compose.as_str()]);
     let (mut listed, more) = tokio::try_join!(list(client, &of_mesita), list(client, &of_compose))?;
@@ -383,7 +411,7 @@ pub(super) async fn of_project(
 }
 
 /// The containers with all of these labels, running or not.
-pub(super) async fn list(client: &Docker, labels: &[&str]) -> Result<Vec<ContainerSummary>, String> {
+pub(super) async fn list(client: &Docker, labels: &[&str]) -> Result<Vec<ContainerSummary>, EngineError> {
     let listed = all_containers(client, &[("label", labels)]).await;
-    listed.map_err(|error| format!("the engine does not list its containers: {error}"))
+    listed.map_err(|error| EngineError::Listing(Box::new(error)))
 }

@@ -22,7 +22,7 @@ use nix::unistd::Pid;
 
 use super::logs::read_ahead::{EngineProcess, read_ahead};
 use super::terminal_stream;
-use crate::engine::{EngineError, explain};
+use crate::engine::{EngineError, explain, start_error};
 
 /// Keys with which a person leaves a command that goes on. The engine holds the first key back until the next one is
 /// typed. By default that is Ctrl-P, which shells and editors need, so this is a key that hardly any program uses.
@@ -31,8 +31,6 @@ pub(super) const DETACH_KEYS: &str = "ctrl-^,ctrl-^,ctrl-^";
 const MAX_RESIZE_ATTEMPTS: u32 = 10;
 /// Shortest and longest pause between two questions whether a command has ended, or has started.
 const POLL_DELAYS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(500));
-/// Text before the reason in the engine's message about a command that did not start.
-const REASON_MARK: &str = "container process: ";
 
 /// Starts commands in a container.
 #[derive(Clone)]
@@ -50,7 +48,7 @@ impl ContainerCommands {
         let size = command.terminal;
         let id = self.create_exec(command, true).await?;
         let (input, output) = if size.is_some() {
-            terminal_stream::start_exec(&id).await.map_err(failed)?
+            terminal_stream::start_exec(&id).await.map_err(ExecError::failed)?
         } else {
             let options = StartExecOptions { detach: false, tty: false, output_capacity: None };
             let started = self.client.start_exec(&id, Some(options)).await;
@@ -148,21 +146,6 @@ fn recognize_start_error(output: OutputStream, command: Arc<RunningCommand>) -> 
     output.boxed()
 }
 
-/// Sorts the engine's messages about a command that did not start.
-fn start_error(message: &str) -> ExecError {
-    let text = message.trim();
-    // The reason follows the names of the programs that report it.
-    let reason = text.find("exec: \"").or_else(|| Some(text.rfind(REASON_MARK)? + REASON_MARK.len()));
-    let text = text.get(reason.unwrap_or(0)..).unwrap_or(text);
-    let text = text.strip_suffix(": unknown").unwrap_or(text).to_owned();
-    let is_absent =
-        ["executable file not found", "no such file or directory"].iter().any(|one| text.contains(one));
-    if text.starts_with("exec: ") && is_absent {
-        return ExecError::NotFound(text);
-    }
-    ExecError::NotExecutable(text)
-}
-
 /// A command that the engine runs in a container.
 struct RunningCommand {
     commands: ContainerCommands,
@@ -172,13 +155,13 @@ struct RunningCommand {
 impl RunningCommand {
     /// Sends a signal from within the container, because only root may signal its processes from outside. This needs a
     /// shell in the container.
-    async fn signal_inside(&self, pid: i32, signal: Signal) -> Result<(), String> {
-        let pid =
-            processes::innermost_id(pid).ok_or("the command has another process id in the container")?;
+    async fn signal_inside(&self, pid: i32, signal: Signal) -> Result<(), ContainerError> {
+        let pid = processes::innermost_id(pid)
+            .ok_or(ContainerError::Unsupported("the command has another process id in the container"))?;
         let name = signal.as_str().trim_start_matches("SIG");
         let argv = ["sh".to_owned(), "-c".to_owned(), format!("kill -{name} -{pid}")].to_vec();
         let command = ExecCommand { argv, user: Some("0".to_owned()), ..ExecCommand::default() };
-        self.commands.exec_detached(command).await.map_err(|error| error.to_string())
+        self.commands.exec_detached(command).await.map_err(|error| ContainerError::Engine(error.to_string()))
     }
 
     async fn did_not_start(&self) -> bool {
@@ -220,7 +203,7 @@ impl SessionControl for RunningCommand {
         };
         match sent {
             Ok(()) | Err(Errno::ESRCH) => Ok(()),
-            Err(Errno::EPERM) => self.signal_inside(pid, signal).await.map_err(ContainerError::Engine),
+            Err(Errno::EPERM) => self.signal_inside(pid, signal).await,
             Err(error) => Err(ContainerError::System(error.to_string())),
         }
     }
@@ -234,33 +217,5 @@ impl SessionControl for RunningCommand {
                 _ => tokio::time::sleep(backoff.next_delay()).await,
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_of_the_engine_become_exit_codes() {
-        let prefix = "OCI runtime exec failed: exec failed: unable to start container process: ";
-        for (text, wanted) in [
-            (
-                "exec: \"x\": executable file not found in $PATH: unknown\r\n",
-                ExecError::NotFound("exec: \"x\": executable file not found in $PATH".to_owned()),
-            ),
-            (
-                "exec: \"/x\": stat /x: no such file or directory: unknown",
-                ExecError::NotFound("exec: \"/x\": stat /x: no such file or directory".to_owned()),
-            ),
-            (
-                "exec: \"/etc\": permission denied: unknown",
-                ExecError::NotExecutable("exec: \"/etc\": permission denied".to_owned()),
-            ),
-        ] {
-            assert_eq!(start_error(&format!("{prefix}{text}")), wanted);
-        }
-        let no_user = "unable to find user x: no matching entries in passwd file";
-        assert_eq!(start_error(no_user), ExecError::NotExecutable(no_user.to_owned()));
     }
 }

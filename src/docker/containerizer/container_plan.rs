@@ -15,6 +15,7 @@ use mesita_api::v1::container_info::docker_info::Network;
 use mesita_os::cgroup::{CPU_PERIOD, MOST_PROCESSES};
 
 use super::labels::{self, DataOwner};
+use super::plan_error::PlanError;
 use super::{logs, parameters, ports};
 
 /// Path of the sandbox in the container.
@@ -91,13 +92,13 @@ pub(super) fn plan(
     publish: IpAddr,
     owner: &DataOwner,
     run_id: Option<&str>,
-) -> Result<ContainerPlan, String> {
-    let container = spec.container.as_ref().ok_or("the task has no container")?;
+) -> Result<ContainerPlan, PlanError> {
+    let container = spec.container.as_ref().ok_or(PlanError::NoContainer)?;
     let docker = docker_info(spec)?;
-    check_image(&docker.image)?;
+    check_image(&docker.image).map_err(PlanError::InvalidImage)?;
     let (network, network_name) = network(docker, container)?;
     if container.hostname.is_some() && network == Network::Host {
-        return Err("a hostname cannot be set with the host network".to_owned());
+        return Err(PlanError::HostnameOnHostNetwork);
     }
     let privileged = docker.privileged.unwrap_or(false);
     let (entrypoint, cmd) = command(&spec.command)?;
@@ -129,7 +130,8 @@ pub(super) fn plan(
         plan.join(NetworkEndpoint { name: network_name.clone(), ..NetworkEndpoint::default() });
     }
     for parameter in &docker.parameters {
-        let parameter = Parameter::parse(&parameter.key, &parameter.value)?;
+        let parameter =
+            Parameter::parse(&parameter.key, &parameter.value).map_err(PlanError::InvalidParameter)?;
         plan.guarded.extend(parameter.needed_permission().map(|_| parameter.clone()));
         parameters::apply(parameter, &mut plan);
     }
@@ -158,16 +160,16 @@ pub(super) fn plan(
 }
 
 /// The Docker part of a task's description.
-pub(super) fn docker_info(spec: &LaunchSpec) -> Result<&DockerInfo, String> {
+pub(super) fn docker_info(spec: &LaunchSpec) -> Result<&DockerInfo, PlanError> {
     let docker = spec.container.as_ref().and_then(|container| container.docker.as_ref());
-    docker.ok_or_else(|| "the container has no 'docker' part; give it an image".to_owned())
+    docker.ok_or(PlanError::NoDockerInfo)
 }
 
-fn network(docker: &DockerInfo, container: &v1::ContainerInfo) -> Result<(Network, String), String> {
+fn network(docker: &DockerInfo, container: &v1::ContainerInfo) -> Result<(Network, String), PlanError> {
     let network = match docker.network.map(Network::try_from) {
         None => Network::Host,
         Some(Ok(network)) => network,
-        Some(Err(_)) => return Err("the network has an unknown type".to_owned()),
+        Some(Err(_)) => return Err(PlanError::UnknownNetworkType),
     };
     let name = match network {
         Network::Host => "host".to_owned(),
@@ -176,16 +178,16 @@ fn network(docker: &DockerInfo, container: &v1::ContainerInfo) -> Result<(Networ
         Network::User => match container.network_infos.as_slice() {
             [v1::NetworkInfo { name: Some(name), .. }] if is_name(name) => name.clone(),
             [v1::NetworkInfo { name: Some(name), .. }] => {
-                return Err(format!("{name:?} is not a valid name of a network"));
+                return Err(PlanError::InvalidNetworkName { name: name.clone() });
             }
-            _ => return Err("a user network needs exactly one network_infos with a name".to_owned()),
+            _ => return Err(PlanError::UnnamedUserNetwork),
         },
     };
     Ok((network, name))
 }
 
 /// The driver of the docker volumes. The engine's API has a single one for all volumes of a container.
-fn volume_driver(container: &v1::ContainerInfo) -> Result<Option<String>, String> {
+fn volume_driver(container: &v1::ContainerInfo) -> Result<Option<String>, PlanError> {
     let drivers = container
         .volumes
         .iter()
@@ -193,7 +195,7 @@ fn volume_driver(container: &v1::ContainerInfo) -> Result<Option<String>, String
     let mut only: Option<&String> = None;
     for driver in drivers {
         if only.is_some_and(|other| other != driver) {
-            return Err("the volumes of a task must share one driver".to_owned());
+            return Err(PlanError::SeveralVolumeDrivers);
         }
         only = Some(driver);
     }
@@ -216,11 +218,9 @@ fn limits(spec: &LaunchSpec, host: &mut HostConfig) {
 type Command = (Option<Vec<String>>, Option<Vec<String>>);
 
 /// A shell command replaces the image's entry point; anything else follows it.
-fn command(command: &v1::CommandInfo) -> Result<Command, String> {
+fn command(command: &v1::CommandInfo) -> Result<Command, PlanError> {
     if command.shell.unwrap_or(true) {
-        let value = command.value.clone().ok_or(
-            "a shell command needs a value; set 'shell' to false to run what the image runs by itself",
-        )?;
+        let value = command.value.clone().ok_or(PlanError::EmptyShellCommand)?;
         return Ok((Some(vec!["/bin/sh".to_owned()]), Some(vec!["-c".to_owned(), value])));
     }
     let words: Vec<String> = command.value.iter().chain(&command.arguments).cloned().collect();

@@ -6,6 +6,7 @@ use mesita_os::usage::Usage;
 
 use super::super::binds;
 use super::*;
+use crate::containerizer::mount_error::MountError;
 
 fn owner() -> DataOwner {
     DataOwner { directory: "/data".into(), is_temporary: false }
@@ -81,7 +82,10 @@ fn a_plain_task() {
     assert_eq!((labels[labels::AGENT].as_str(), labels["MESITA_RUN_ID"].as_str()), ("agent", "run"));
     assert_eq!((host.cpu_shares, host.memory, host.cpu_quota), (Some(512), Some(64 << 20), None));
     assert_eq!(host.network_mode.as_deref(), Some("host"));
-    assert_eq!(binds_of(&spec(image("i"))), Ok(vec!["/work/box:/mnt/mesos/sandbox:rw".to_owned()]));
+    assert_eq!(
+        binds_of(&spec(image("i"))).expect("allowed"),
+        vec!["/work/box:/mnt/mesos/sandbox:rw".to_owned()]
+    );
     assert_eq!(host.security_opt, Some(vec!["no-new-privileges".to_owned()]));
     assert!(host.cap_drop.is_some_and(|dropped| dropped.contains(&"NET_RAW".to_owned())));
 }
@@ -124,7 +128,9 @@ fn without_a_shell_the_entry_point_stays() {
     plain.command = v1::CommandInfo { shell: Some(false), ..Default::default() };
     assert_eq!(words(&plain), (None, None));
     plain.command = v1::CommandInfo::default();
-    assert!(plan(&plain, LOOPBACK, &owner(), None).is_err_and(|problem| problem.contains("'shell'")));
+    assert!(
+        plan(&plain, LOOPBACK, &owner(), None).is_err_and(|problem| problem.to_string().contains("'shell'"))
+    );
 }
 
 #[test]
@@ -171,7 +177,7 @@ fn ports_must_be_the_task_s_own() {
 }
 
 /// The binds of a task, with its host paths as they are.
-fn binds_of(spec: &LaunchSpec) -> Result<Vec<String>, String> {
+fn binds_of(spec: &LaunchSpec) -> Result<Vec<String>, MountError> {
     let container = spec.container.as_ref().expect("a container");
     let mut host = HostConfig::default();
     let found = binds::of_volumes(container, &spec.sandbox, &mut |path, _| Ok(path.to_owned()))?;
@@ -216,7 +222,10 @@ fn images_that_would_change_the_path_of_a_request() {
 #[test]
 fn networks() {
     let mut user = spec(DockerInfo { network: Some(Network::User.into()), ..image("i") });
-    assert!(plan(&user, LOOPBACK, &owner(), None).is_err_and(|problem| problem.contains("network_infos")));
+    assert!(
+        plan(&user, LOOPBACK, &owner(), None)
+            .is_err_and(|problem| problem.to_string().contains("network_infos"))
+    );
     let named = |name: &str| v1::NetworkInfo { name: Some(name.to_owned()), ..Default::default() };
     user.container.as_mut().expect("a container").network_infos.push(named("back"));
     let joined = |spec: &LaunchSpec| {
@@ -238,7 +247,9 @@ fn networks() {
     assert!(plan(&user, LOOPBACK, &owner(), None).is_err());
     let mut host = spec(image("i"));
     host.container.as_mut().expect("a container").hostname = Some("h".to_owned());
-    assert!(plan(&host, LOOPBACK, &owner(), None).is_err_and(|problem| problem.contains("hostname")));
+    assert!(
+        plan(&host, LOOPBACK, &owner(), None).is_err_and(|problem| problem.to_string().contains("hostname"))
+    );
     assert!(plan(&spec(DockerInfo { network: Some(9), ..image("i") }), LOOPBACK, &owner(), None).is_err());
 }
 
@@ -258,8 +269,9 @@ fn fixed_ports_outside_of_the_offers_are_published() {
     assert_eq!(bound(&published("8080:80"), "80/tcp"), ("127.0.0.1".to_owned(), "8080".to_owned()));
     assert_eq!(bound(&published("0.0.0.0:53:53/udp"), "53/udp"), ("0.0.0.0".to_owned(), "53".to_owned()));
     assert_eq!(bound(&published("31001:80"), "80/tcp").1, "31001", "the task has this port");
-    let problem =
-        plan(&published("31500:80"), LOOPBACK, &owner(), None).expect_err("it is offered to others");
+    let problem = plan(&published("31500:80"), LOOPBACK, &owner(), None)
+        .expect_err("it is offered to others")
+        .to_string();
     assert!(problem.contains("31500"), "{problem}");
     let mut without_network = published("8080:80");
     without_network.container.as_mut().and_then(|one| one.docker.as_mut()).expect("docker").network = None;

@@ -44,7 +44,7 @@ use super::probe::{self, ProbeTarget};
 use super::release_images::NewReleaseTags;
 use super::shared_engine::{ContainerPlace, is_restarting, place_of};
 use super::{archives, secrets, terminal_stream, volumes};
-use crate::engine::{Engine, if_applicable};
+use crate::engine::{Engine, EngineError, if_applicable};
 
 /// Containers per core that start at the same time. With more, none starts faster.
 const STARTS_PER_CORE: usize = 2;
@@ -192,7 +192,7 @@ impl Shared {
         spec: LaunchSpec,
         account: Option<Account>,
         found: &ContainerInspectResponse,
-        attached: Result<Attached, String>,
+        attached: Result<Attached, EngineError>,
         mut networks: JoinedNetworks,
     ) -> Started {
         let spec = Arc::new(spec);
@@ -349,7 +349,7 @@ impl Shared {
         self.config.log_checkpoint_dir.join(container_id.as_str())
     }
 
-    async fn signal(&self, container_id: &ContainerId, signal: Signal) -> Result<(), String> {
+    async fn signal(&self, container_id: &ContainerId, signal: Signal) -> Result<(), EngineError> {
         let Some(running) = self.running(container_id) else { return Ok(()) };
         match signal {
             Signal::Term => self.run_pre_stop(&running).await,
@@ -360,7 +360,7 @@ impl Shared {
     }
 
     /// Sends a signal to the first process of a container. The engine does so, which may run on another machine.
-    async fn send_signal(&self, container_id: &ContainerId, name: &str) -> Result<(), String> {
+    async fn send_signal(&self, container_id: &ContainerId, name: &str) -> Result<(), EngineError> {
         if self.kept_run(container_id).is_some_and(|run| run.has_ended) {
             // The container may run for the next task.
             return Ok(());
@@ -369,11 +369,11 @@ impl Shared {
         let options = KillContainerOptionsBuilder::new().signal(name).build();
         let client = self.engine.client().await?;
         // The container may have ended in the meantime.
-        Ok(if_applicable(client.kill_container(&self.engine_name(container_id), Some(options)).await)?)
+        if_applicable(client.kill_container(&self.engine_name(container_id), Some(options)).await)
     }
 
     /// The way into a running container.
-    pub(super) async fn commands(&self, running: &Running) -> Result<ContainerCommands, String> {
+    pub(super) async fn commands(&self, running: &Running) -> Result<ContainerCommands, EngineError> {
         Ok(ContainerCommands {
             client: self.engine.client().await?.clone(),
             name: self.engine_name(&running.spec.container_id),
@@ -443,7 +443,7 @@ impl Containerizer for DockerContainerizer {
     }
 
     async fn signal(&self, container_id: ContainerId, signal: Signal) -> Result<(), ContainerError> {
-        self.shared.signal(&container_id, signal).await.map_err(ContainerError::Engine)
+        self.shared.signal(&container_id, signal).await.map_err(ContainerError::from)
     }
 
     async fn signal_first(
@@ -451,7 +451,7 @@ impl Containerizer for DockerContainerizer {
         container_id: ContainerId,
         signal: nix::sys::signal::Signal,
     ) -> Result<(), ContainerError> {
-        self.shared.send_signal(&container_id, signal.as_str()).await.map_err(ContainerError::Engine)
+        self.shared.send_signal(&container_id, signal.as_str()).await.map_err(ContainerError::from)
     }
 
     async fn probe(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> ProbeResult {
@@ -488,7 +488,7 @@ impl Containerizer for DockerContainerizer {
 
     async fn exec(&self, container_id: ContainerId, command: ExecCommand) -> Result<Session, ExecError> {
         let running = self.shared.running(&container_id).ok_or(ExecError::NotRunning)?;
-        let commands = self.shared.commands(&running).await.map_err(ExecError::Failed)?;
+        let commands = self.shared.commands(&running).await.map_err(ExecError::failed)?;
         Ok(commands.exec(command).await?.ending_with_output())
     }
 
@@ -497,9 +497,9 @@ impl Containerizer for DockerContainerizer {
         if !running.has_terminal {
             return Err(AttachError::NoTerminal);
         }
-        let commands = self.shared.commands(&running).await.map_err(AttachError::Failed)?;
+        let commands = self.shared.commands(&running).await.map_err(AttachError::failed)?;
         let attached = terminal_stream::attach(&commands.name, true).await;
-        let (input, output) = attached.map_err(AttachError::Failed)?;
+        let (input, output) = attached.map_err(AttachError::failed)?;
         Ok(Attachment { input, output, control: Arc::new(commands) })
     }
 
@@ -508,23 +508,23 @@ impl Containerizer for DockerContainerizer {
         agent_id: Option<AgentId>,
         known: Vec<LaunchSpec>,
     ) -> Result<Vec<Survivor>, ContainerError> {
-        Arc::clone(&self.shared).recover(agent_id, known).await.map_err(ContainerError::Engine)
+        Arc::clone(&self.shared).recover(agent_id, known).await.map_err(ContainerError::from)
     }
 
     async fn remove_ended(&self, container_id: ContainerId) -> Result<(), ContainerError> {
         logs::forget(&self.shared.checkpoint_file(&container_id))
             .map_err(|error| ContainerError::System(error.to_string()))?;
-        let obsolete = self.shared.forget_run(&container_id).await.map_err(ContainerError::Engine)?;
+        let obsolete = self.shared.forget_run(&container_id).await?;
         let Some(name) = obsolete else { return Ok(()) };
         let removed = Arc::clone(&self.shared).remove_ended(name).await;
         self.shared.vacated.note_removal();
-        removed.map_err(ContainerError::Engine)
+        removed.map_err(ContainerError::from)
     }
 
     async fn prune(&self, request: Prune) -> Result<Pruned, ContainerError> {
         let pruned = self.shared.prune(&request).await;
         self.shared.vacated.note_removal();
-        pruned.map_err(ContainerError::Engine)
+        pruned.map_err(ContainerError::from)
     }
 
     async fn keep_inputs(&self, inputs: ReleaseInputs) -> Result<MissingInputs, ContainerError> {
@@ -534,7 +534,7 @@ impl Containerizer for DockerContainerizer {
     async fn remove_volume(&self, name: String) -> Result<(), ContainerError> {
         volumes::remove_of_project(self.shared.engine.client().await?, &name)
             .await
-            .map_err(ContainerError::Engine)
+            .map_err(|error| ContainerError::Engine(error.to_string()))
     }
 
     fn detach(&self) {
@@ -552,7 +552,7 @@ impl Containerizer for DockerContainerizer {
         tokio::time::timeout(timeout, self.shared.power_off())
             .await
             .map_err(late)?
-            .map_err(ContainerError::Engine)
+            .map_err(ContainerError::from)
     }
 
     async fn destroy_all(&self, timeout: Duration) -> Result<(), ContainerError> {

@@ -11,7 +11,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 
 use super::containers::{RETRY_DELAYS, Shared};
 use super::engine_absence::ProcessWatch;
-use crate::engine::{ReadContainers as _, explain, if_applicable, is_absent};
+use crate::engine::{EngineError, ReadContainers as _, explain, if_applicable, is_absent};
 
 impl Shared {
     /// Waits until a container has ended, also if the engine restarts meanwhile.
@@ -63,10 +63,10 @@ impl Shared {
     }
 
     /// Removes a container, running or not, with its anonymous volumes.
-    pub(super) async fn remove(&self, name: &str) -> Result<(), String> {
+    pub(super) async fn remove(&self, name: &str) -> Result<(), EngineError> {
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         // The container may be gone already, or its removal may be in progress.
-        Ok(if_applicable(self.engine.client().await?.remove_container(name, Some(options)).await)?)
+        if_applicable(self.engine.client().await?.remove_container(name, Some(options)).await)
     }
 
     /// Removes a container, and returns when the engine no longer has it.
@@ -79,8 +79,8 @@ impl Shared {
                 // An earlier removal may still be in progress.
                 match client.read_container(name).await {
                     Err(error) if is_absent(&error) => Ok(()),
-                    Ok(_) => Err("it is still there".to_owned()),
-                    Err(error) => Err(explain(&error)),
+                    Ok(_) => Err(EngineError::Request("it is still there".to_owned())),
+                    Err(error) => Err(error.into()),
                 }
             };
             let Err(problem) = ended.await else { return };

@@ -24,7 +24,7 @@ use mesita_base::time::{Clock as _, Mono};
 use super::containers::{RETRY_DELAYS, Shared};
 use super::ends::end_of;
 use super::probe::ProbeTarget;
-use crate::engine::{PastEvent, is_podman, past_events, time_parameter};
+use crate::engine::{EngineError, PastEvent, is_podman, past_events, time_parameter};
 
 /// How long a launch waits for an engine that has run before. Most engines restart within this time.
 const LAUNCH_PATIENCE: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ impl Shared {
     ) -> Result<Started, LaunchFailure> {
         // A machine on which no engine ever answered probably has none.
         let patience = if self.engine.has_answered() { LAUNCH_PATIENCE } else { Duration::ZERO };
-        self.await_engine(patience).await.map_err(LaunchFailure::Engine)?;
+        self.await_engine(patience).await.map_err(|error| LaunchFailure::Engine(error.to_string()))?;
         let outcome = Box::pin(Arc::clone(&self).launch(spec)).await;
         if outcome.is_ok() || self.engine.check().await.is_ok() {
             return outcome;
@@ -57,13 +57,13 @@ impl Shared {
     ///
     /// # Errors
     /// It does not answer in time; the text says what to do.
-    pub(super) async fn await_engine(&self, patience: Duration) -> Result<(), String> {
+    pub(super) async fn await_engine(&self, patience: Duration) -> Result<(), EngineError> {
         let deadline = self.clock.now().mono.after(patience);
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         while let Err(problem) = self.engine.check().await {
             let left = deadline.since(self.clock.now().mono);
             if left.is_zero() {
-                return Err(problem.to_string());
+                return Err(problem);
             }
             tracing::warn!(%problem, "waiting for the Docker engine");
             tokio::time::sleep(backoff.next_delay().min(left)).await;
@@ -75,7 +75,7 @@ impl Shared {
     ///
     /// # Errors
     /// The engine answers, but cannot remove the container.
-    pub(super) async fn remove_ended(self: Arc<Self>, name: String) -> Result<(), String> {
+    pub(super) async fn remove_ended(self: Arc<Self>, name: String) -> Result<(), EngineError> {
         let Err(problem) = self.remove(&name).await else { return Ok(()) };
         if self.engine.check().await.is_ok() {
             return Err(problem);
@@ -109,7 +109,7 @@ impl Shared {
     pub(super) async fn has_ended_with_engine(
         &self,
         found: &ContainerInspectResponse,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, EngineError> {
         if is_podman().await? {
             // Podman's containers outlive its service, and only end with the machine. Podman reports `refresh` when it
             // first runs after a boot. With `until`, it may end its answer before it has read its log.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bollard::models::Network;
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 
-use crate::engine::{EngineError, explain, if_present};
+use crate::engine::{EngineError, if_present};
 
 /// Option of the driver `bridge`: the name of the network device on the host.
 pub(super) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
@@ -22,10 +22,10 @@ pub(super) async fn list(
     client: &bollard::Docker,
     filter: &str,
     value: &str,
-) -> Result<Vec<Network>, String> {
+) -> Result<Vec<Network>, EngineError> {
     let filters = HashMap::from([(filter, vec![value])]);
     let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
-    client.list_networks(Some(options)).await.map_err(|error| explain(&error))
+    client.list_networks(Some(options)).await.map_err(EngineError::from)
 }
 
 /// Begins the name of a container that holds an address for the proxy. It ends shortly after the last container that knows it.

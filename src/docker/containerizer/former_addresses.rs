@@ -21,7 +21,7 @@ use mesita_base::address::Subnet;
 use tokio::sync::watch;
 
 use super::claims;
-use crate::engine::{ReadContainers as _, if_present};
+use crate::engine::{EngineError, ReadContainers as _, if_present};
 
 /// Begins a line with a former address. The address, the service and the id of the container follow.
 const COMMENT: &str = "# mesita-former: ";
@@ -99,7 +99,7 @@ impl FormerAddresses {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub(super) async fn vacated(&self, client: &Docker) -> Result<Vec<(String, Ipv4Addr)>, String> {
+    pub(super) async fn vacated(&self, client: &Docker) -> Result<Vec<(String, Ipv4Addr)>, EngineError> {
         let mut vacated = Vec::new();
         for former in &self.0 {
             let Some(container) = &former.container else { continue };
@@ -126,7 +126,7 @@ pub(super) async fn lines_for(
     client: &Docker,
     service: &ProjectService,
     subnet: Subnet,
-) -> Result<String, String> {
+) -> Result<String, EngineError> {
     let of_project = format!("{PROJECT}={}", service.project);
     let of_service = format!("{SERVICE}={}", service.service);
     let containers = claims::list(client, &[&of_project, &of_service, &format!("{ONE_OFF}=False")]).await?;

@@ -23,9 +23,11 @@ use tokio::sync::watch;
 
 use super::container_plan::{ContainerPlan, name_of};
 use super::containers::{Shared, TaskContext, is_running};
+use super::holder_image::HolderImageError;
 use super::network_usage::NetworkUse;
+use super::sharing_error::{NetworkMismatch, SharingError};
 use super::{holder_image, labels, start};
-use crate::engine::{ReadContainers as _, explain, if_present};
+use crate::engine::{EngineError, ReadContainers as _, if_present};
 
 /// End of the name of a holder, after the name that the container of its group's parent has, or would have.
 const HOLDER_SUFFIX: &str = ".network";
@@ -107,7 +109,7 @@ impl GroupMember {
         plan: &mut ContainerPlan,
         owner: ContainerInspectResponse,
         owner_name: &str,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SharingError> {
         share(plan, &owner, owner_name)?;
         Ok(Self { _member: None, settings: owner.network_settings })
     }
@@ -119,12 +121,15 @@ impl TaskContext<'_> {
     ///
     /// # Errors
     /// The engine does not start the holder, or the containers of the group describe different networks.
-    pub(super) async fn join_group(self, plan: &mut ContainerPlan) -> Result<Option<GroupMember>, String> {
+    pub(super) async fn join_group(
+        self,
+        plan: &mut ContainerPlan,
+    ) -> Result<Option<GroupMember>, SharingError> {
         let Self { shared, client, spec } = self;
         let Some(parent) = spec.parent.clone() else { return Ok(None) };
         if shared.state().running.contains_key(&parent) {
             let name = name_of(parent.as_str());
-            let owner = client.read_container(&name).await.map_err(|error| explain(&error))?;
+            let owner = client.read_container(&name).await.map_err(EngineError::from)?;
             return GroupMember::of_owner(plan, owner, &name).map(Some);
         }
         if plan.endpoints.is_empty() && plan.host.network_mode.as_deref() == Some("host") {
@@ -137,7 +142,7 @@ impl TaskContext<'_> {
             let name = holder_of(&parent);
             Box::pin(shared.enter_group(&parent, shared.ensure_holder(&client, &name, holder))).await
         });
-        let (member, owner) = joining.await.map_err(|error| error.to_string())??;
+        let (member, owner) = joining.await??;
         share(plan, &owner, &name)?;
         Ok(Some(GroupMember { _member: Some(member), settings: owner.network_settings }))
     }
@@ -146,7 +151,8 @@ impl TaskContext<'_> {
     pub(super) async fn rejoin_group(self, found: &ContainerInspectResponse) -> Option<GroupMember> {
         let Self { shared, client, spec } = self;
         let owner = found.host_config.as_ref()?.network_mode.as_deref()?.strip_prefix("container:")?;
-        let looking = async { client.read_container(owner).await.map_err(|error| explain(&error)) };
+        let looking =
+            async { client.read_container(owner).await.map_err(|error| SharingError::Engine(error.into())) };
         let joined = match &spec.parent {
             Some(parent) => {
                 shared.enter_group(parent, looking).await.map(|(member, owner)| (Some(member), owner))
@@ -168,8 +174,8 @@ impl Shared {
     async fn enter_group(
         self: &Arc<Self>,
         parent: &ContainerId,
-        holder: impl Future<Output = Result<ContainerInspectResponse, String>>,
-    ) -> Result<(watch::Receiver<()>, ContainerInspectResponse), String> {
+        holder: impl Future<Output = Result<ContainerInspectResponse, SharingError>>,
+    ) -> Result<(watch::Receiver<()>, ContainerInspectResponse), SharingError> {
         let (group, member) = self.groups.add_member(parent);
         let mut is_watched = group.is_watched.lock().await;
         if !*is_watched {
@@ -223,7 +229,7 @@ impl Shared {
     }
 
     /// Makes sure that the engine has the image of the holders.
-    pub(super) async fn ensure_holder_image(&self, client: &Docker) -> Result<(), String> {
+    pub(super) async fn ensure_holder_image(&self, client: &Docker) -> Result<(), HolderImageError> {
         let _importing = self.groups.importing.lock().await;
         holder_image::ensure(client).await
     }
@@ -234,7 +240,7 @@ impl Shared {
         client: &Docker,
         name: &str,
         plan: ContainerPlan,
-    ) -> Result<ContainerInspectResponse, String> {
+    ) -> Result<ContainerInspectResponse, SharingError> {
         match if_present(client.read_container(name).await)? {
             Some(found) if is_running(&found) => return Ok(found),
             // A user or the engine has stopped the holder.
@@ -251,7 +257,7 @@ impl Shared {
             Ok(found) => Ok(found),
             Err(problem) => {
                 self.end(name).await;
-                Err(format!("Failed to start the network of the task group: {problem}"))
+                Err(SharingError::HolderStart { problem: Box::new(problem) })
             }
         }
     }
@@ -259,26 +265,26 @@ impl Shared {
 
 /// Lets a container use the network of another one, its owner. The engine then refuses network settings of the
 /// container itself, so this function removes them from the plan if the owner has the same.
-fn share(plan: &mut ContainerPlan, owner: &ContainerInspectResponse, owner_name: &str) -> Result<(), String> {
-    let refused = |what: String| {
-        Err(format!(
-            "the tasks of a group share one network, and {what}; describe the network equally in all tasks of the group"
-        ))
-    };
+fn share(
+    plan: &mut ContainerPlan,
+    owner: &ContainerInspectResponse,
+    owner_name: &str,
+) -> Result<(), SharingError> {
+    let refused = |what| Err(SharingError::GroupMismatch { what });
     let networks = owner.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
     let is_joined = |name: &String| networks.is_some_and(|networks| networks.contains_key(name));
     if let Some(other) = plan.endpoints.iter().find(|endpoint| !is_joined(&endpoint.name)) {
-        return refused(format!("it has not joined {:?}", other.name));
+        return refused(NetworkMismatch::NotJoined { network: other.name.clone() });
     }
     let bindings = plan.host.port_bindings.take().unwrap_or_default();
     let published = owner.host_config.as_ref().and_then(|host| host.port_bindings.as_ref());
     let is_published = |port: &String| published.and_then(|ports| ports.get(port)) == bindings.get(port);
     if let Some(port) = bindings.keys().find(|port| !is_published(port)) {
-        return refused(format!("it does not publish the container port {port} in this way"));
+        return refused(NetworkMismatch::Port { port: port.clone() });
     }
     let hostname = owner.config.as_ref().and_then(|config| config.hostname.as_ref());
     if let Some(other) = plan.body.hostname.take().filter(|own| Some(own) != hostname) {
-        return refused(format!("their host name is not {other:?}"));
+        return refused(NetworkMismatch::Hostname { other });
     }
     plan.body.exposed_ports = None;
     plan.endpoints.clear();
@@ -332,7 +338,7 @@ mod tests {
             (plan("back", Some("31001"), None), "80/tcp"),
             (plan("back", None, Some("other")), "other"),
         ] {
-            let problem = share(&mut bad, &owner, "mesos-p.network").expect_err(named);
+            let problem = share(&mut bad, &owner, "mesos-p.network").expect_err(named).to_string();
             assert!(problem.contains(named) && problem.contains("all tasks of the group"), "{problem}");
         }
     }

@@ -3,7 +3,7 @@
 //! It has a single program, which only waits. No registry has to be asked for it: the engine imports an archive of less
 //! than two kilobytes. Like pulled images, it stays in the engine.
 
-use crate::engine::{explain, find_image, import_program};
+use crate::engine::{EngineError, find_image, import_program};
 
 /// Name of the image. The tag changes with the program.
 pub(super) const IMAGE: &str = "mesita-network-holder:1";
@@ -14,19 +14,29 @@ const BASE_ADDRESS: u64 = 0x40_0000;
 /// Bytes of the two headers before the code.
 const HEADER_BYTES: u16 = 64 + 56;
 
+/// Why the engine does not get the image.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HolderImageError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(
+        "task groups on a named network need an engine on amd64 or arm64, and this one runs on {architecture:?}"
+    )]
+    UnsupportedArchitecture { architecture: String },
+}
+
 /// Makes sure that the engine has the image.
 ///
 /// # Errors
 /// The engine does not answer, or runs on an unsupported processor.
-pub(super) async fn ensure(client: &bollard::Docker) -> Result<(), String> {
+pub(super) async fn ensure(client: &bollard::Docker) -> Result<(), HolderImageError> {
     if find_image(client, IMAGE).await?.is_some() {
         return Ok(());
     }
-    let version = client.version().await.map_err(|error| explain(&error))?;
+    let version = client.version().await.map_err(EngineError::from)?;
     let architecture = version.arch.unwrap_or_default();
-    let program = program(&architecture).ok_or_else(|| {
-        format!("task groups on a named network need an engine on amd64 or arm64, and this one runs on {architecture:?}")
-    })?;
+    let program = program(&architecture)
+        .ok_or_else(|| HolderImageError::UnsupportedArchitecture { architecture: architecture.clone() })?;
     Ok(import_program(client, IMAGE, PROGRAM, &program).await?)
 }
 

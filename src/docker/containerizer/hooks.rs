@@ -30,9 +30,10 @@ use super::commands::ContainerCommands;
 use super::container_plan::{ContainerPlan, name_of};
 use super::containers::{Running, Shared, TaskContext};
 use super::lock_table::LockTable;
+use super::run_error::RunError;
 use super::start_permit::StartPermit;
 use super::{labels, logs, start};
-use crate::engine::{RegistryLogins, find_image, pull_for};
+use crate::engine::{EngineError, PullError, RegistryLogins, find_image, pull_for};
 
 /// How much of the end of the output of a command the message about its failure has, in bytes.
 pub(super) const MAX_OUTPUT_BYTES: usize = 500;
@@ -42,7 +43,7 @@ const PRE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// What an agent remembers about the hooks of its services.
 #[derive(Default)]
 pub(super) struct HookState {
-    turns: LockTable<ProjectService, tokio::sync::Mutex<()>>,
+    pre_start_locks: LockTable<ProjectService, tokio::sync::Mutex<()>>,
     /// The last failure of a `pre_stop` hook of each service, until the service starts again or is removed.
     failures: Mutex<BTreeMap<ProjectService, String>>,
 }
@@ -50,9 +51,40 @@ pub(super) struct HookState {
 /// How long the `pre_stop` hooks of a container took. Locked while they run.
 pub(super) type PreStop = Arc<tokio::sync::Mutex<Option<Duration>>>;
 
+/// Why a hook in the container of a service has failed.
+#[derive(Debug, thiserror::Error)]
+enum HookError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("{service} hook exited with status 127: {text}")]
+    NotFound { service: String, text: String },
+    #[error("{service} hook exited with status 126: {text}")]
+    NotExecutable { service: String, text: String },
+    #[error("{service} hook did not run: {error}")]
+    NotRun { service: String, error: ExecError },
+    #[error("{service} hook exited with status {code}{}", output_suffix(.output))]
+    Exited { service: String, code: u8, output: Vec<u8> },
+}
+
+/// Why a `pre_start` hook has failed. Each text continues the name of the hook.
+#[derive(Debug, thiserror::Error)]
+enum PreStartError {
+    /// `check_image` has refused the name, with this text.
+    #[error("did not start: {0}")]
+    InvalidImage(String),
+    #[error("did not start: {}", .0.with_remedy())]
+    Pull(PullError),
+    #[error("did not start: {0}")]
+    Run(#[from] RunError),
+    #[error("exited with code {code}{}", output_suffix(.output))]
+    Exited { code: i32, output: Vec<u8> },
+    #[error("was ended from outside")]
+    Killed,
+}
+
 impl HookState {
     /// Makes the containers of a service with `pre_start` hooks start one by one, so that only the first runs them.
-    pub(super) async fn take_turn(
+    pub(super) async fn lock_pre_start(
         &self,
         spec: &LaunchSpec,
         permit: &mut StartPermit<'_>,
@@ -64,7 +96,7 @@ impl HookState {
         if service.hooks.pre_start.is_empty() {
             return Ok(None);
         }
-        permit.wait_for(self.turns.get(service.own.clone()).lock_owned()).await.map(Some)
+        permit.wait_for(self.pre_start_locks.get(service.own.clone()).lock_owned()).await.map(Some)
     }
 
     /// The failures of the `pre_stop` hooks of services that are removed.
@@ -100,12 +132,12 @@ impl TaskContext<'_> {
         }
         let name = format!("{}.hook", name_of(spec.container_id.as_str()));
         for (index, hook) in hooks.pre_start.iter().enumerate() {
-            let failed = |what: String| {
+            let failed = |what: PreStartError| {
                 LaunchFailure::Start(format!("service {:?} pre_start[{index}] {what}", service.own.service))
             };
-            let unstarted = |problem: String| failed(format!("did not start: {problem}"));
+
             if let Some(image) = &hook.image {
-                permit.wait_for(Box::pin(ensure_image(client, image))).await?.map_err(unstarted)?;
+                permit.wait_for(Box::pin(ensure_image(client, image))).await?.map_err(failed)?;
             }
             let starting = async {
                 let plan = shared.plan_hook(spec, plan, container, hook);
@@ -115,7 +147,7 @@ impl TaskContext<'_> {
             };
             let outcome = match Box::pin(starting).await {
                 Ok(_) => permit.wait_for(Box::pin(self.wait_for_hook(&name))).await,
-                Err(problem) => Err(unstarted(problem)),
+                Err(problem) => Err(failed(problem.into())),
             };
             shared.end(&name).await;
             outcome?.map_err(failed)?;
@@ -124,18 +156,18 @@ impl TaskContext<'_> {
     }
 
     /// Waits for the container of a hook. The error says how it has ended.
-    async fn wait_for_hook(self, name: &str) -> Result<(), String> {
+    async fn wait_for_hook(self, name: &str) -> Result<(), PreStartError> {
         let code = match self.shared.wait_for_end(&self.spec.container_id, name).await.0 {
             Exit::Code(0) => return Ok(()),
             Exit::Code(code) => code,
-            _ => return Err("was ended from outside".to_owned()),
+            _ => return Err(PreStartError::Killed),
         };
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build();
         let (mut entries, mut output) = (Box::pin(self.client.logs(name, Some(options))), Vec::new());
         while let Some(Ok(entry)) = entries.next().await {
             keep_end(&mut output, entry.as_ref());
         }
-        Err(with_output(format!("exited with code {code}"), &output))
+        Err(PreStartError::Exited { code, output })
     }
 }
 
@@ -213,7 +245,7 @@ impl Shared {
                 .failures
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert(service.own.clone(), problem);
+                .insert(service.own.clone(), problem.to_string());
         }
         *took = Some(self.clock.now().mono.since(began));
     }
@@ -246,7 +278,7 @@ pub(super) async fn run_post_start(
         return Ok(());
     };
     let hooks = Box::pin(run_inside(container, &service.own, &service.hooks.post_start));
-    permit.wait_for(hooks).await?.map_err(LaunchFailure::Start)
+    permit.wait_for(hooks).await?.map_err(LaunchFailure::start)
 }
 
 /// Runs hooks in a container, until one fails.
@@ -254,7 +286,7 @@ async fn run_inside(
     container: &ContainerCommands,
     service: &ProjectService,
     hooks: &[Hook],
-) -> Result<(), String> {
+) -> Result<(), HookError> {
     let service = &service.service;
     for hook in hooks {
         let command = ExecCommand {
@@ -270,14 +302,14 @@ async fn run_inside(
             Ok(0) => continue,
             Ok(code) => code,
             Err(ExecError::NotFound(text)) => {
-                return Err(format!("{service} hook exited with status 127: {text}"));
+                return Err(HookError::NotFound { service: service.clone(), text });
             }
             Err(ExecError::NotExecutable(text)) => {
-                return Err(format!("{service} hook exited with status 126: {text}"));
+                return Err(HookError::NotExecutable { service: service.clone(), text });
             }
-            Err(error) => return Err(format!("{service} hook did not run: {error}")),
+            Err(error) => return Err(HookError::NotRun { service: service.clone(), error }),
         };
-        return Err(with_output(format!("{service} hook exited with status {code}"), &output));
+        return Err(HookError::Exited { service: service.clone(), code, output });
     }
     Ok(())
 }
@@ -297,13 +329,13 @@ async fn run_command(
     session.control.exit_code().await.map_err(|error| ExecError::Failed(error.to_string()))
 }
 
-async fn ensure_image(client: &Docker, image: &str) -> Result<(), String> {
-    check_image(image)?;
-    if find_image(client, image).await?.is_some() {
+async fn ensure_image(client: &Docker, image: &str) -> Result<(), PreStartError> {
+    check_image(image).map_err(PreStartError::InvalidImage)?;
+    if find_image(client, image).await.map_err(RunError::from)?.is_some() {
         return Ok(());
     }
     let pulled = pull_for(client, image, None, &RegistryLogins::of_user(), |_| {}).await;
-    pulled.map_err(|error| format!("{error}. {}", error.remedy))
+    pulled.map_err(PreStartError::Pull)
 }
 
 /// Appends to an output, and keeps only its last [`MAX_OUTPUT_BYTES`].
@@ -312,7 +344,8 @@ pub(super) fn keep_end(output: &mut Vec<u8>, more: &[u8]) {
     output.drain(..output.len().saturating_sub(MAX_OUTPUT_BYTES));
 }
 
-fn with_output(message: String, output: &[u8]) -> String {
+/// An output on one line after a colon, for the end of a message. Empty if the output is.
+pub(super) fn output_suffix(output: &[u8]) -> String {
     let words = String::from_utf8_lossy(output).split_whitespace().collect::<Vec<_>>().join(" ");
-    if words.is_empty() { message } else { format!("{message}: {words}") }
+    if words.is_empty() { words } else { format!(": {words}") }
 }

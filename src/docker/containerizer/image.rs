@@ -17,7 +17,7 @@ use mesita_os::beneath;
 use super::container_plan::{self, ContainerPlan};
 use super::containers::TaskContext;
 use super::{labels, release_images};
-use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_image_for, pull_for};
+use crate::engine::{Engine, EngineError, ReadContainers as _, RegistryLogins, find_image_for, pull_for};
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
 const PULL_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ pub(super) struct Pulls(Mutex<BTreeMap<String, LastFailure>>);
 impl TaskContext<'_> {
     /// Gets the image of a task, and those that it mounts.
     pub(super) async fn ensure_images(self, plan: &ContainerPlan) -> Result<(), LaunchFailure> {
-        let docker = container_plan::docker_info(self.spec).map_err(LaunchFailure::Prepare)?;
+        let docker = container_plan::docker_info(self.spec).map_err(LaunchFailure::prepare)?;
         let is_forced = docker.force_pull_image.unwrap_or(false);
         if !self.has_restored_image().await? {
             self.ensure_image(&docker.image, plan.platform.as_deref(), is_forced).await?;
@@ -100,7 +100,7 @@ impl TaskContext<'_> {
                     return Ok(());
                 }
                 Err(error) => {
-                    let problem = format!("{error}. {}", error.remedy);
+                    let problem = error.with_remedy();
                     *last_failure = Some((clock.now().mono, problem.clone()));
                     problem
                 }
@@ -114,7 +114,7 @@ impl TaskContext<'_> {
 fn logins(of_task: Option<&[u8]>) -> Result<RegistryLogins, LaunchFailure> {
     let own = RegistryLogins::of_user();
     match of_task {
-        Some(login) => own.after(login).map_err(LaunchFailure::Prepare),
+        Some(login) => own.after(login).map_err(LaunchFailure::prepare),
         None => Ok(own),
     }
 }
@@ -150,12 +150,12 @@ pub async fn rebuilt(images: &BTreeMap<String, String>) -> BTreeSet<String> {
     }
 }
 
-async fn find_rebuilt(images: &BTreeMap<String, String>) -> Result<BTreeSet<String>, String> {
+async fn find_rebuilt(images: &BTreeMap<String, String>) -> Result<BTreeSet<String>, EngineError> {
     let engine = Engine::default();
     let client = engine.client().await?;
     let filters = HashMap::from([("label".to_owned(), vec![labels::TASK.to_owned()])]);
     let options = ListContainersOptionsBuilder::new().filters(&filters).build();
-    let containers = client.read_containers(Some(options)).await.map_err(|error| explain(&error))?;
+    let containers = client.read_containers(Some(options)).await?;
     let mut found = BTreeSet::new();
     for container in containers {
         let own = container.labels.unwrap_or_default();

@@ -20,7 +20,8 @@ use super::container_plan::name_of;
 use super::containers::{RETRY_DELAYS, Shared, is_running};
 use super::ends::wait_once;
 use super::replacement::is_set_aside;
-use crate::engine::{ReadContainers as _, explain, if_present, is_absent};
+use super::state_error::StateError;
+use crate::engine::{ReadContainers as _, if_present};
 
 /// One task in a container that outlives it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -88,7 +89,7 @@ impl Shared {
     ///
     /// # Errors
     /// The agent cannot write to its directory.
-    pub(super) fn place_links(&self, links: &[MountLink]) -> Result<(), String> {
+    pub(super) fn place_links(&self, links: &[MountLink]) -> Result<(), StateError> {
         // The lock keeps `forget_run` for the previous task from removing a new link.
         let _state = self.state();
         for MountLink { link, target } in links {
@@ -97,7 +98,7 @@ impl Shared {
                 remove(link)?;
                 std::os::unix::fs::symlink(target, link)
             };
-            place().map_err(|error| format!("cannot create {}: {error}", link.display()))?;
+            place().map_err(|error| StateError::CreateLink { link: link.clone(), error })?;
         }
         Ok(())
     }
@@ -113,11 +114,11 @@ impl Shared {
     ///
     /// # Errors
     /// The agent cannot write to its directory.
-    pub(super) fn begin_run(&self, container_id: &ContainerId, run: KeptRun) -> Result<(), String> {
+    pub(super) fn begin_run(&self, container_id: &ContainerId, run: KeptRun) -> Result<(), StateError> {
         let path = self.run_file(container_id);
         let written = write_json(&path, &run);
         self.state().kept.insert(container_id.clone(), run);
-        written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+        written.map_err(|error| StateError::Write { path, error })
     }
 
     /// Reads what [`Self::begin_run`] has stored. A task without that never got a container.
@@ -168,9 +169,9 @@ impl Shared {
                     }
                     Ok::<(), bollard::errors::Error>(())
                 };
-                killing.await.or_else(|error| if is_absent(&error) { Ok(()) } else { Err(explain(&error)) })
+                if_present(killing.await)
             };
-            let Err::<(), String>(problem) = halting.await else { return };
+            let Err(problem) = halting.await else { return };
             tracing::warn!(%problem, container = %engine_id, "cannot stop a container; trying again");
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -180,13 +181,13 @@ impl Shared {
     ///
     /// # Errors
     /// The files of the task cannot be removed, or the engine does not answer.
-    pub(super) async fn forget_run(&self, container_id: &ContainerId) -> Result<Option<String>, String> {
+    pub(super) async fn forget_run(&self, container_id: &ContainerId) -> Result<Option<String>, StateError> {
         let path = self.run_file(container_id);
         let known = self.state().kept.remove(container_id);
         let stored = || serde_json::from_slice::<KeptRun>(&fs::read(&path).ok()?).ok();
         let Some(run) = known.or_else(stored) else { return Ok(Some(name_of(container_id.as_str()))) };
         let removed = self.remove_links(&run.links).and_then(|()| remove(&path));
-        removed.map_err(|error| format!("cannot remove {} or its links: {error}", path.display()))?;
+        removed.map_err(|error| StateError::Remove { path, error })?;
         if run.removes_container {
             return Ok(Some(run.engine_id));
         }

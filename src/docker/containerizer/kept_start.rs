@@ -22,12 +22,13 @@ use super::kept_runs::{KeptRun, MountLink, finished_at};
 use super::logs::earlier_runs;
 use super::ownership::ProjectContainer;
 use super::replacement::is_set_aside;
+use super::run_error::RunError;
 use super::shared_engine::{self, RestartOutcome, is_restarting, policy_of};
 use super::start::{self, StartedContainer, refused};
 use super::start_permit::StartPermit;
 use super::volumes::user_access;
 use super::{kept_plan, labels, local_ports, logs};
-use crate::engine::{ReadContainers as _, explain, is_absent, is_podman};
+use crate::engine::{ReadContainers as _, Refusal, explain, is_absent, is_podman};
 
 /// The start of one task.
 pub(super) struct KeptStart<'a> {
@@ -58,7 +59,7 @@ impl KeptStart<'_> {
         if should_run && !self.others.iter().any(|other| self.is_in_place(other)) {
             return Ok(Err(Exit::Stopped(shared_engine::KILLED)));
         }
-        shared.place_links(&links).map_err(LaunchFailure::Prepare)?;
+        shared.place_links(&links).map_err(LaunchFailure::prepare)?;
         let (found, is_new) = match Box::pin(self.find_or_create(&plan, permit)).await {
             Ok(container) => container,
             Err(failure) => {
@@ -77,7 +78,7 @@ impl KeptStart<'_> {
             links,
             has_ended: false,
         };
-        shared.begin_run(&spec.container_id, run).map_err(LaunchFailure::Prepare)?;
+        shared.begin_run(&spec.container_id, run).map_err(LaunchFailure::prepare)?;
         if is_new || has_links {
             Box::pin(user_access::grant(client, &id, spec)).await;
         }
@@ -92,7 +93,7 @@ impl KeptStart<'_> {
         {
             let update =
                 ContainerUpdateBody { restart_policy: Some(policy), ..ContainerUpdateBody::default() };
-            client.update_container(&id, update).await.map_err(|error| refused(explain(&error)))?;
+            client.update_container(&id, update).await.map_err(refused)?;
         }
         let restart = match is_restarting(&found) {
             true => permit.wait_for(self.task.await_restart(&found)).await?.map_err(refused)?,
@@ -126,7 +127,7 @@ impl KeptStart<'_> {
                 Ok(found) if !is_running(&found) && local_ports::has_outdated_address(&found, plan) => {}
                 Ok(found) => return Ok((found, false)),
                 Err(error) if is_absent(&error) => {}
-                Err(error) => return Err(refused(explain(&error))),
+                Err(error) => return Err(refused(error)),
             }
         }
         Ok((Box::pin(self.replace(plan.clone(), permit)).await?, true))
@@ -160,7 +161,7 @@ impl KeptStart<'_> {
         id: &str,
         mut plan: ContainerPlan,
         is_stopped: bool,
-    ) -> Result<StartedContainer, String> {
+    ) -> Result<StartedContainer, RunError> {
         let (client, has_terminal) = (self.task.client, plan.body.tty == Some(true));
         let mut gives_up_addresses = [false, true].into_iter();
         loop {
@@ -168,13 +169,16 @@ impl KeptStart<'_> {
             let attached = logs::attach(client, id, is_stopped, has_terminal).await;
             if !is_stopped {
                 // A start would undo a stop that has come since.
-                return Ok((client.read_container(id).await.map_err(|error| explain(&error))?, attached));
+                return Ok((client.read_container(id).await?, attached));
             }
             let problem = match start::start_created(client, id, Vec::new()).await {
                 Ok(found) => return Ok((found, attached)),
                 Err(problem) => problem,
             };
-            let is_of_network = start::is_address_taken(&problem) || is_network_replaced(&problem);
+            let is_of_network = matches!(
+                problem.refusal(),
+                Some(Refusal::AddressTaken | Refusal::NetworkNotFound | Refusal::NetworkChanged)
+            );
             let Some(gives_up) =
                 gives_up_addresses.next().filter(|_| is_of_network && !plan.endpoints.is_empty())
             else {
@@ -196,7 +200,7 @@ fn has_addresses(plan: &ContainerPlan) -> bool {
 }
 
 /// Connects a stopped container to its networks anew, with the addresses of the plan.
-async fn reconnect(client: &Docker, id: &str, plan: &ContainerPlan) -> Result<(), String> {
+async fn reconnect(client: &Docker, id: &str, plan: &ContainerPlan) -> Result<(), RunError> {
     for endpoint in &plan.endpoints {
         let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
         // If the container is still connected, the next step fails.
@@ -218,10 +222,4 @@ async fn last_output(client: &Docker, id: &str, found: &ContainerInspectResponse
         started_at(found)
             .map_or(finished, |started| Timestamp::from_nanos(finished.nanos().midpoint(started.nanos()))),
     )
-}
-
-/// Whether the engine says that a network of a container is gone, or no longer has its address.
-fn is_network_replaced(problem: &str) -> bool {
-    let phrases = ["not found", "Invalid address", "no configured subnet", "user specified IP address"];
-    problem.contains("network") && phrases.iter().any(|phrase| problem.contains(phrase))
 }

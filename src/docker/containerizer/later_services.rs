@@ -21,12 +21,13 @@ use mesita_api::service_names::{NamesOfServices, NetworkNames, names_of_others};
 use mesita_api::task_labels::{ServiceNames, TaskService};
 use mesita_os::users;
 use tokio::sync::Mutex as AsyncMutex;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinError};
 
 use super::containers::Shared;
 use super::former_addresses::{self, FormerAddresses};
 use super::labels;
 use super::services::engine_network;
+use crate::engine::EngineError;
 
 /// Begins the comment after an address that the agent has added.
 const COMMENT: &str = "# mesita: ";
@@ -37,6 +38,21 @@ const MAX_HOSTS_BYTES: u64 = 1024 * 1024;
 
 /// Stops to add services when the container has ended.
 struct Following(AbortHandle);
+
+/// Why a running container does not learn the address of a service.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HostsError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Aborted(#[from] JoinError),
+    #[error("cannot read {path}: {error}")]
+    Read { path: PathBuf, error: io::Error },
+    #[error("cannot change {path}: {error}")]
+    Append { path: PathBuf, error: io::Error },
+    #[error("the proxy cannot take the address {address} of {service}")]
+    AddressUnavailable { address: Ipv4Addr, service: String },
+}
 
 impl Drop for Following {
     fn drop(&mut self) {
@@ -139,7 +155,7 @@ impl Shared {
         &self,
         own: &ProjectService,
         names: &NetworkNames,
-    ) -> Result<(), String> {
+    ) -> Result<(), HostsError> {
         let of_service =
             |names: &BTreeSet<String>| names.iter().map(|name| (name.clone(), own.service.clone())).collect();
         let all: ServiceNames =
@@ -172,14 +188,14 @@ impl ServiceContainer {
         shared: &Shared,
         names: ServiceNames,
         addresses: AddressChoice,
-    ) -> Result<(), String> {
+    ) -> Result<(), HostsError> {
         if names.is_empty() {
             return Ok(());
         }
         let hosts = self.hosts.clone();
         let reading = tokio::task::spawn_blocking(move || read_hosts(&hosts));
-        let text = reading.await.map_err(|error| error.to_string())?;
-        let text = text.map_err(|error| format!("cannot read {}: {error}", self.hosts.display()))?;
+        let text = reading.await?;
+        let text = text.map_err(|error| HostsError::Read { path: self.hosts.clone(), error })?;
         let missing = missing_names(names, &text);
         if missing.is_empty() {
             return Ok(());
@@ -214,12 +230,12 @@ impl ServiceContainer {
         self.former.add(&shared.vacated, &lines);
         let hosts = self.hosts.clone();
         let writing = tokio::task::spawn_blocking(move || append(&hosts, &lines));
-        let written = writing.await.map_err(|error| error.to_string())?;
-        written.map_err(|error| format!("cannot change {}: {error}", self.hosts.display()))
+        let written = writing.await?;
+        written.map_err(|error| HostsError::Append { path: self.hosts.clone(), error })
     }
 
     /// Has the proxy take over the addresses that the container may know, and whose containers are gone.
-    async fn keep_former_addresses(&mut self, shared: &Shared) -> Result<(), String> {
+    async fn keep_former_addresses(&mut self, shared: &Shared) -> Result<(), HostsError> {
         if !self.former.is_waiting() {
             return Ok(());
         }
@@ -230,7 +246,7 @@ impl ServiceContainer {
             let wanted = BTreeMap::from([(self.service.sibling(&service), Some(address))]);
             let found = self.node.forward(network, wanted).await.filter(|found| !found.addresses.is_empty());
             let found =
-                found.ok_or_else(|| format!("the proxy cannot take the address {address} of {service}"))?;
+                found.ok_or_else(|| HostsError::AddressUnavailable { address, service: service.clone() })?;
             self.guards.push(found.guard);
             self.former.note_taken(address);
         }

@@ -44,7 +44,7 @@ use tokio::sync::{Notify, watch};
 use self::reading::{Purpose, Reading, Stream};
 use self::spool::{Source, Spools};
 use super::terminal_stream;
-use crate::engine::{self, Engine};
+use crate::engine::{self, Engine, EngineError};
 
 /// Bytes of output between two checkpoints. After a restart the agent reads at most this much again, and the output
 /// of [`reading::CHECKPOINT_LAG_SECONDS`].
@@ -65,6 +65,15 @@ const LINE_TIMEOUT: Duration = Duration::from_secs(1);
 const BATCH_ENTRIES: usize = 1024;
 /// Shortest and longest pause between two readings of the log while the container runs.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+
+/// Why output of a container has not reached its sandbox.
+#[derive(Debug, thiserror::Error)]
+enum CopyError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("cannot store the output in {sandbox}: {error}")]
+    Store { sandbox: PathBuf, error: io::Error },
+}
 
 /// The log driver of new containers. Its log keeps the output until the agent has copied it.
 pub(super) fn driver() -> HostConfigLogConfig {
@@ -120,7 +129,7 @@ pub(super) async fn attach(
     container: &str,
     is_whole: bool,
     has_terminal: bool,
-) -> Result<Attached, String> {
+) -> Result<Attached, EngineError> {
     if has_terminal {
         let (_, output) = terminal_stream::attach(container, false).await?;
         let entries = output.map(|part| match part {
@@ -131,9 +140,7 @@ pub(super) async fn attach(
     }
     let options = AttachContainerOptionsBuilder::new().stdout(true).stderr(true).stream(true).build();
     let attached = client.attach_container(container, Some(options)).await;
-    attached
-        .map(|attached| Attached { entries: attached.output, is_whole })
-        .map_err(|error| engine::explain(&error))
+    attached.map(|attached| Attached { entries: attached.output, is_whole }).map_err(EngineError::from)
 }
 
 /// Copies the output of one container.
@@ -233,10 +240,9 @@ impl Copier {
     }
 
     /// Writes the output that arrives on an attached connection, which was opened before the container started.
-    async fn copy_attached(&self, entries: Entries) -> Result<(), String> {
+    async fn copy_attached(&self, entries: Entries) -> Result<(), CopyError> {
         let target = &self.target;
-        let disk =
-            |error: io::Error| format!("cannot store the output in {}: {error}", target.sandbox.display());
+        let disk = |error: io::Error| CopyError::Store { sandbox: target.sandbox.clone(), error };
         let mut stdout = Stream::from_now(target.open("stdout").map_err(disk)?);
         let mut stderr = Stream::from_now(target.open("stderr").map_err(disk)?);
         let mut entries = entries.ready_chunks(BATCH_ENTRIES);
@@ -250,7 +256,7 @@ impl Copier {
                         stdout.add(&message);
                     }
                     Ok(LogOutput::StdIn { .. }) => {}
-                    Err(error) => outcome = Err(engine::explain(&error)),
+                    Err(error) => outcome = Err(EngineError::from(error)),
                 }
             }
             since_checkpoint += stdout.pending.len() + stderr.pending.len();
@@ -267,7 +273,7 @@ impl Copier {
     }
 
     /// Updates the checkpoint now and then, while the output comes from the attached connection. Never completes.
-    async fn update_checkpoint(&self, engine: &Engine, container: &str) -> Result<(), String> {
+    async fn update_checkpoint(&self, engine: &Engine, container: &str) -> Result<(), CopyError> {
         loop {
             self.is_checkpoint_due.notified().await;
             if let Err(problem) = self.read(engine, container, Purpose::Checkpoint).await {
@@ -316,10 +322,9 @@ impl Copier {
     }
 
     /// Reads the log once, from the checkpoint to its end. Returns whether it had new output.
-    async fn read(&self, engine: &Engine, container: &str, purpose: Purpose) -> Result<bool, String> {
+    async fn read(&self, engine: &Engine, container: &str, purpose: Purpose) -> Result<bool, CopyError> {
         let target = &self.target;
-        let disk =
-            |error: io::Error| format!("cannot store the output in {}: {error}", target.sandbox.display());
+        let disk = |error: io::Error| CopyError::Store { sandbox: target.sandbox.clone(), error };
         let client = engine.client().await?;
         let mut reading = Reading::open(target, purpose).map_err(disk)?;
         let earlier = target.earlier_output_until.map_or(0, |time| time.nanos() / 1_000_000_000);
@@ -347,7 +352,7 @@ impl Copier {
                     Ok(LogOutput::StdIn { .. }) => {}
                     // The engine is removing the container, and has no more of its output.
                     Err(error) if engine::is_conflict(&error) || engine::is_absent(&error) => {}
-                    Err(error) => outcome = Err(engine::explain(&error)),
+                    Err(error) => outcome = Err(EngineError::from(error)),
                 }
             }
             reading.flush(target).map_err(disk)?;

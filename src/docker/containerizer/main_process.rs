@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::commands::{ContainerCommands, DETACH_KEYS, plain_output};
 use super::logs::read_ahead::{EngineProcess, read_ahead};
 use super::terminal_stream;
-use crate::engine::{RawConnection, ReadContainers as _, explain, if_applicable};
+use crate::engine::{EngineError, RawConnection, ReadContainers as _, if_applicable};
 
 /// How a client connects to the program of a container.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub struct AttachRequest<'a> {
 struct MainProcess {
     container: ContainerCommands,
     can_detach: bool,
-    exit: Shared<BoxFuture<'static, Result<u8, String>>>,
+    exit: Shared<BoxFuture<'static, Result<u8, ContainerError>>>,
 }
 
 /// Connects the streams of a container that runs, or that has not started yet. The session misses neither output nor the
@@ -40,7 +40,7 @@ struct MainProcess {
 pub(super) async fn attach(
     container: &ContainerCommands,
     request: AttachRequest<'_>,
-) -> Result<Session, String> {
+) -> Result<Session, EngineError> {
     let (id, keys) = (container.name.as_str(), request.detach_keys.unwrap_or(DETACH_KEYS));
     let streams = async {
         if request.has_terminal {
@@ -49,7 +49,7 @@ pub(super) async fn attach(
         let options = AttachContainerOptionsBuilder::new().stream(true).stdout(true).stderr(true);
         let attached =
             container.client.attach_container(id, Some(options.stdin(request.has_input).build())).await;
-        let attached = attached.map_err(|error| explain(&error))?;
+        let attached = attached?;
         Ok((attached.input, attached.output.filter_map(plain_output).boxed()))
     };
     let ((mut input, output), exit) = tokio::try_join!(streams, next_exit(id))?;
@@ -65,23 +65,24 @@ pub(super) async fn attach(
 
 /// Begins to wait for the next exit of a container. The engine sends the head of its answer as soon as it waits, which
 /// bollard does not report.
-async fn next_exit(id: &str) -> Result<BoxFuture<'static, Result<u8, String>>, String> {
+async fn next_exit(id: &str) -> Result<BoxFuture<'static, Result<u8, ContainerError>>, EngineError> {
     let mut connection = RawConnection::open().await?;
     let path = format!("/containers/{id}/wait?condition=next-exit");
     let response = connection.post(&path, &[], Vec::new().into()).await?;
     let exit = async move {
         let body = response.into_body().collect().await;
         drop(connection);
-        let body =
-            body.map_err(|error| format!("the engine did not report the exit code: {error}"))?.to_bytes();
+        let body = body.map_err(|error| exit_lost(&error.to_string()))?.to_bytes();
         let code =
             serde_json::from_slice::<Value>(&body).ok().and_then(|answer| answer["StatusCode"].as_i64());
-        let code = code.ok_or_else(|| {
-            format!("the engine did not report the exit code: {}", String::from_utf8_lossy(&body).trim())
-        })?;
+        let code = code.ok_or_else(|| exit_lost(String::from_utf8_lossy(&body).trim()))?;
         Ok(u8::try_from(code).unwrap_or(u8::MAX))
     };
     Ok(exit.boxed())
+}
+
+fn exit_lost(answer: &str) -> ContainerError {
+    ContainerError::Engine(format!("the engine did not report the exit code: {answer}"))
 }
 
 #[async_trait]
@@ -107,7 +108,7 @@ impl SessionControl for MainProcess {
         };
         tokio::select! {
             biased;
-            code = self.exit.clone() => code.map_err(ContainerError::Engine),
+            code = self.exit.clone() => code,
             true = has_left, if self.can_detach => Ok(0),
         }
     }

@@ -4,13 +4,13 @@ use bollard::Docker;
 use bollard::models::ImageConfig;
 
 use super::container_plan::{ContainerPlan, SANDBOX_PATH};
-use crate::engine::find_image;
+use crate::engine::{EngineError, find_image};
 
 /// Completes the plan of a container of type MESOS with the settings of its image, which the engine must have.
 ///
 /// # Errors
 /// The engine does not answer.
-pub(super) async fn complete(client: &Docker, plan: &mut ContainerPlan) -> Result<(), String> {
+pub(super) async fn complete(client: &Docker, plan: &mut ContainerPlan) -> Result<(), EngineError> {
     let image = plan.body.image.clone().unwrap_or_default();
     let found = find_image(client, &image).await?;
     apply(&found.and_then(|image| image.config).unwrap_or_default(), plan);

@@ -2,19 +2,64 @@
 
 use bollard::models::Network;
 use mesita_api::task_labels::NetworkSettings;
+use tokio::task::JoinError;
 
 use super::subnets::{self, subnets_of};
-use crate::engine::explain;
+use crate::engine::{EngineError, Refusal};
 
-pub(super) fn is_out_of_addresses(problem: &str) -> bool {
-    problem.contains("address pool") && !problem.contains("overlaps")
+/// Why a container does not get a network.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NetworkError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Settings(#[from] serde_json::Error),
+    #[error(transparent)]
+    Aborted(#[from] JoinError),
+    #[error("Failed to create the network {name:?}: {cause}")]
+    Creation { name: String, cause: Box<CreationError> },
+    #[error("a network with the name {name} already exists")]
+    Duplicate { name: String },
+    #[error(
+        "mesita has no address for {name}: x-mesita.primary needs a bridge network of a Docker engine that runs as root on this Linux machine, and a node must run as root, too"
+    )]
+    NoRoleAddress { name: String },
 }
 
-/// Whether the engine may have refused a network because another agent is creating it. Then the network is there soon.
-pub(super) fn may_be_created_by_another(problem: &str) -> bool {
-    ["same bridge name", "already exists", "overlaps", "already used"]
-        .iter()
-        .any(|part| problem.contains(part))
+/// Why a network was not created, with the remedy if there is one.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CreationError {
+    #[error(
+        "the Docker engine has no address range left. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json"
+    )]
+    NoSubnetLeft,
+    #[error("{problem}, and the others are unknown: {error}")]
+    OverlapWithUnknown { problem: NetworkError, error: EngineError },
+    #[error("{problem}. Choose another subnet than {subnet}")]
+    OverlapWithRoute { problem: NetworkError, subnet: String },
+    #[error("its subnet {subnet} overlaps with that of {}. Choose another one", .names.join(", "))]
+    OverlapWithNetworks { subnet: String, names: Vec<String> },
+    #[error("{problem}")]
+    Refused { problem: NetworkError },
+}
+
+impl NetworkError {
+    fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Engine(error) => error.refusal(),
+            Self::Duplicate { .. } => Some(Refusal::AlreadyExists),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_out_of_addresses(&self) -> bool {
+        self.refusal() == Some(Refusal::NoSubnetLeft)
+    }
+
+    /// Whether the engine may have refused a network because another agent is creating it. Then the network is there soon.
+    pub(super) fn may_be_created_by_another(&self) -> bool {
+        matches!(self.refusal(), Some(Refusal::AlreadyExists | Refusal::SubnetOverlap))
+    }
 }
 
 /// Explains why a network was not created.
@@ -22,20 +67,26 @@ pub(super) async fn describe(
     client: &bollard::Docker,
     name: &str,
     settings: &NetworkSettings,
-    problem: &str,
-) -> String {
-    let failed = format!("Failed to create the network {name:?}");
-    if is_out_of_addresses(problem) {
-        return format!(
-            "{failed}: the Docker engine has no address range left. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json"
-        );
+    problem: NetworkError,
+) -> NetworkError {
+    let cause = find_cause(client, settings, problem).await;
+    NetworkError::Creation { name: name.to_owned(), cause: Box::new(cause) }
+}
+
+async fn find_cause(
+    client: &bollard::Docker,
+    settings: &NetworkSettings,
+    problem: NetworkError,
+) -> CreationError {
+    if problem.is_out_of_addresses() {
+        return CreationError::NoSubnetLeft;
     }
-    let Some(subnet) = settings.subnet.as_ref().filter(|_| problem.contains("overlaps")) else {
-        return format!("{failed}: {problem}");
+    let (Some(subnet), Some(Refusal::SubnetOverlap)) = (settings.subnet.clone(), problem.refusal()) else {
+        return CreationError::Refused { problem };
     };
     let others = match client.list_networks(None).await {
         Ok(others) => others,
-        Err(error) => return format!("{failed}: {problem}, and the others are unknown: {}", explain(&error)),
+        Err(error) => return CreationError::OverlapWithUnknown { problem, error: error.into() },
     };
     let wanted = Vec::from_iter(subnet.parse());
     let has_overlap = |network: &&Network| subnets::overlap(&wanted, &subnets_of(network.ipam.as_ref()));
@@ -43,21 +94,28 @@ pub(super) async fn describe(
         others.iter().filter(has_overlap).filter_map(|network| network.name.clone()).collect();
     if names.is_empty() {
         // It overlaps with a route of the host.
-        return format!("{failed}: {problem}. Choose another subnet than {subnet}");
+        return CreationError::OverlapWithRoute { problem, subnet };
     }
-    format!("{failed}: its subnet {subnet} overlaps with that of {}. Choose another one", names.join(", "))
+    CreationError::OverlapWithNetworks { subnet, names }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn refused(message: &str) -> NetworkError {
+        let message = message.to_owned();
+        EngineError::from(bollard::errors::Error::DockerResponseServerError { status_code: 500, message })
+            .into()
+    }
+
     #[test]
     fn errors_of_the_engine() {
         let out = "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network";
-        assert!(is_out_of_addresses(out));
-        assert!(is_out_of_addresses("all predefined address pools have been fully subnetted"));
+        assert!(refused(out).is_out_of_addresses());
+        assert!(refused("all predefined address pools have been fully subnetted").is_out_of_addresses());
         let overlaps = "Pool overlaps with other one on this address space";
-        assert!(!is_out_of_addresses(overlaps) && may_be_created_by_another(overlaps));
+        assert!(!refused(overlaps).is_out_of_addresses() && refused(overlaps).may_be_created_by_another());
+        assert!(NetworkError::Duplicate { name: "shop".to_owned() }.may_be_created_by_another());
     }
 }

@@ -18,9 +18,10 @@ use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, 
 use super::addresses::{AddressBook, holder_of};
 use super::engine_networks::{digest, remove};
 use super::lock_table::LockTable;
+use super::network_errors::NetworkError;
 use super::services::describe as engine_network;
 use super::{labels, project_networks};
-use crate::engine::explain;
+use crate::engine::EngineError;
 
 /// Identifies a network that agents create.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +41,8 @@ impl NetworkKey {
         framework: &FrameworkId,
         name: &str,
         settings: &NetworkSettings,
-    ) -> Result<Self, String> {
-        let text = serde_json::to_string(settings).map_err(|error| error.to_string())?;
+    ) -> Result<Self, NetworkError> {
+        let text = serde_json::to_string(settings)?;
         Ok(Self { framework: framework.to_string(), name: name.to_owned(), settings: digest(&text) })
     }
 
@@ -119,12 +120,12 @@ impl NetworkUse {
         spec: &LaunchSpec,
         name: &str,
         reserved: &BTreeSet<Ipv4Addr>,
-    ) -> Result<Option<Ipv4Addr>, String> {
+    ) -> Result<Option<Ipv4Addr>, NetworkError> {
         let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else {
             return Ok(None);
         };
         let _unchanged = self.usage.delay_replacements(BTreeSet::from([name])).await;
-        let found = client.inspect_network(name, None).await.map_err(|error| explain(&error))?;
+        let found = client.inspect_network(name, None).await.map_err(EngineError::from)?;
         let is_free = found.labels.as_ref().is_some_and(|labels| labels.contains_key(labels::FREE_SUBNET));
         let is_given = spec.networks.get(&self.key.name).is_some_and(NetworkSettings::has_ipv4_subnet);
         // Docker refuses a chosen address in other networks.

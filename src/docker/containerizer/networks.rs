@@ -31,12 +31,12 @@ use tokio::task::JoinSet;
 use super::container_plan::ContainerPlan;
 use super::engine_networks::{BRIDGE_NAME, digest, list, remove};
 use super::labels::{self, DataOwner};
-use super::network_errors::{describe, is_out_of_addresses, may_be_created_by_another};
+use super::network_errors::{NetworkError, describe};
 use super::network_usage::{NetworkKey, NetworkLock, NetworkUsage, NetworkUse};
 use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
 use super::subnets;
-use crate::engine::explain;
+use crate::engine::EngineError;
 
 /// How long a network stays without a task that uses it.
 pub(super) const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ impl Networks {
         spec: &LaunchSpec,
         name: &str,
         settings: &NetworkSettings,
-    ) -> Result<(String, NetworkUse), String> {
+    ) -> Result<(String, NetworkUse), NetworkError> {
         self.start_sweeper(client);
         let key = NetworkKey::new(&spec.framework_id, name, settings)?;
         let network_use = self.usage.begin(key.clone());
@@ -96,7 +96,7 @@ impl Networks {
         lock: &NetworkLock,
         settings: &NetworkSettings,
         spec: &LaunchSpec,
-    ) -> Result<String, String> {
+    ) -> Result<String, NetworkError> {
         let key = &lock.key;
         let chooses_addresses = spec.service.is_some();
         let project = ProjectNetwork::of(spec, &key.name, &self.owner);
@@ -131,14 +131,14 @@ impl Networks {
                 }
                 return Ok(name);
             };
-            if is_out_of_addresses(&problem) && !has_cleaned_up {
+            if problem.is_out_of_addresses() && !has_cleaned_up {
                 has_cleaned_up = true;
                 self.clean_up(client, lock).await?;
                 continue;
             }
             let is_over = self.usage.clock.now().mono.since(started) >= CREATION_TIMEOUT;
-            if !has_probed && (is_over || !may_be_created_by_another(&problem)) {
-                return Err(describe(client, &key.name, settings, &problem).await);
+            if !has_probed && (is_over || !problem.may_be_created_by_another()) {
+                return Err(describe(client, &key.name, settings, problem).await);
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -152,7 +152,7 @@ impl Networks {
         settings: &NetworkSettings,
         project: Option<&ProjectNetwork<'_>>,
         existing: &[Network],
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, NetworkError> {
         let key = &lock.key;
         if let Some(found) = existing.iter().find(|network| NetworkKey::of(network).as_ref() == Some(key)) {
             return Ok(found.name.clone());
@@ -172,7 +172,7 @@ impl Networks {
         let name = old.name.clone().unwrap_or_default();
         match self.replace(client, lock, old.clone(), self.request(key, &name, settings, project)).await {
             Ok(()) => Ok(Some(name)),
-            Err(problem) => Err(describe(client, &key.name, settings, &problem).await),
+            Err(problem) => Err(describe(client, &key.name, settings, problem).await),
         }
     }
 
@@ -182,7 +182,7 @@ impl Networks {
         client: &bollard::Docker,
         mut request: NetworkCreateRequest,
         probes_left: u32,
-    ) -> Result<(), String> {
+    ) -> Result<(), NetworkError> {
         if probes_left > 0 {
             // If the engine refuses a guess, the next attempt asks it.
             let guessed = if probes_left == MAX_SUBNET_PROBES {
@@ -201,7 +201,7 @@ impl Networks {
             request.labels.get_or_insert_default().extend(label);
         }
         let name = request.name.clone();
-        let id = client.create_network(request).await.map_err(|error| explain(&error))?.id;
+        let id = client.create_network(request).await.map_err(EngineError::from)?.id;
         // Docker before version 25 gives a name twice, and then finds neither network by it. Docker Compose may just
         // have created its own.
         if list(client, "name", &name)
@@ -212,7 +212,7 @@ impl Networks {
             > 1
         {
             remove(client, &id).await?;
-            return Err(format!("a network with the name {name} already exists"));
+            return Err(NetworkError::Duplicate { name });
         }
         Ok(())
     }
@@ -224,11 +224,11 @@ impl Networks {
         lock: &NetworkLock,
         old: Network,
         new: NetworkCreateRequest,
-    ) -> Result<(), String> {
+    ) -> Result<(), NetworkError> {
         tracing::info!(network = %new.name, "replacing a network whose settings have changed");
         let earlier = NetworkKey::of(&old);
-        let turn = self.usage.begin_replacement(lock, &new.name).await;
-        subnets::replace(client, old, new, turn).await?;
+        let replacement_lock = self.usage.begin_replacement(lock, &new.name).await;
+        subnets::replace(client, old, new, replacement_lock).await?;
         if let Some(earlier) = earlier {
             self.usage.note_replacement(&earlier, &lock.key);
         }
@@ -270,7 +270,7 @@ impl Networks {
     }
 
     /// Removes the networks that no task of this agent uses any more, and those of killed nodes.
-    async fn clean_up(&self, client: &bollard::Docker, lock: &NetworkLock) -> Result<(), String> {
+    async fn clean_up(&self, client: &bollard::Docker, lock: &NetworkLock) -> Result<(), EngineError> {
         self.usage.remove_unused(client, Duration::ZERO, Some(lock)).await;
         let (_, problems) = reap_networks(client, &Leftovers::TemporaryNodes, false).await?;
         for problem in problems {
@@ -280,7 +280,7 @@ impl Networks {
     }
 
     /// Takes over the networks that earlier runs of this node created. Those without tasks are removed later.
-    pub(super) async fn recover(&self, client: &bollard::Docker) -> Result<(), String> {
+    pub(super) async fn recover(&self, client: &bollard::Docker) -> Result<(), EngineError> {
         for network in self.own(client).await? {
             if let Some(key) = NetworkKey::of(&network) {
                 self.usage.set_name(&key, network.name);
@@ -306,7 +306,7 @@ impl Networks {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub(super) async fn remove_all(&self, client: &bollard::Docker) -> Result<(), String> {
+    pub(super) async fn remove_all(&self, client: &bollard::Docker) -> Result<(), EngineError> {
         self.stop_sweeper();
         // Other agents of the machine may have created some of the networks that the tasks of this agent used.
         let mut names: Vec<String> = self.usage.names().into_iter().map(|(_, name)| name).collect();
@@ -325,7 +325,7 @@ impl Networks {
     }
 
     /// The networks that this node created.
-    async fn own(&self, client: &bollard::Docker) -> Result<Vec<Network>, String> {
+    async fn own(&self, client: &bollard::Docker) -> Result<Vec<Network>, EngineError> {
         list(client, "label", &format!("{}={}", labels::OWNER, self.owner.directory.display())).await
     }
 

@@ -11,6 +11,7 @@ use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use super::container_plan::ContainerPlan;
 use super::containers::TaskContext;
 use super::labels;
+use super::sharing_error::SharingError;
 use crate::engine::all_containers;
 
 /// Another container.
@@ -25,7 +26,7 @@ impl TaskContext<'_> {
     ///
     /// # Errors
     /// A service that the plan names has no container on this machine.
-    pub(super) async fn find_other_containers(self, plan: &mut ContainerPlan) -> Result<(), String> {
+    pub(super) async fn find_other_containers(self, plan: &mut ContainerPlan) -> Result<(), SharingError> {
         let others = std::mem::take(&mut plan.others);
         let host = &mut plan.host;
         let namespaces = [
@@ -50,9 +51,7 @@ impl TaskContext<'_> {
         }
         if let Some(name) = others.network {
             if !plan.endpoints.is_empty() || host.port_bindings.iter().any(|ports| !ports.is_empty()) {
-                return Err(format!(
-                    "the container uses the network of {name}, so it can have no networks or ports of its own"
-                ));
+                return Err(SharingError::OwnNetworkSettings { name });
             }
             host.network_mode = Some(format!("container:{name}"));
             (plan.name_servers, plan.body.exposed_ports) = (None, None);
@@ -62,14 +61,13 @@ impl TaskContext<'_> {
 }
 
 /// Finds another container, which need not run. Of a service, this is the newest one with the lowest number.
-async fn find(task: TaskContext<'_>, other: OtherContainer, shared: &str) -> Result<Found, String> {
+async fn find(task: TaskContext<'_>, other: OtherContainer, shared: &str) -> Result<Found, SharingError> {
     let TaskContext { client, spec, .. } = task;
     let service = match other {
         OtherContainer::Named(name) => return Ok(Found { id: name.clone(), name }),
         OtherContainer::Service(service) => service,
     };
-    let missing =
-        || format!("cannot share {shared} with service {service}: container missing on this machine");
+    let missing = || SharingError::ContainerMissing { shared: shared.to_owned(), service: service.clone() };
     let project = &spec.service.as_ref().ok_or_else(missing)?.own.project;
     let framework = spec.framework_id.to_string();
     let wanted = [(labels::FRAMEWORK, &framework), (labels::PROJECT, project), (labels::SERVICE, &service)];

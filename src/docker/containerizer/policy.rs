@@ -14,16 +14,42 @@ use mesita_agent::core::container::{LaunchSpec, SharedDirectory};
 use mesita_api::config::ENGINE_SOCKETS;
 use mesita_api::docker::{Parameter, Permission};
 use mesita_os::{beneath, processes};
+use tokio::task::JoinError;
 
 use super::DockerConfig;
 use super::binds::{self, Bind};
 use super::container_plan::{SANDBOX_PATH, docker_info};
+use super::mount_error::{ForbiddenPath, MountError};
+use super::plan_error::PlanError;
 
 /// Device and inode of a file or directory.
 type FileId = (u64, u64);
 
 /// The checked mounts of a container: each path in the container with the host's file or directory.
 pub(super) struct Mounts(Vec<(String, FileId)>);
+
+/// Why the operator's settings do not allow a container.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PolicyError {
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    #[error(transparent)]
+    Mount(#[from] MountError),
+    #[error(transparent)]
+    Sandbox(#[from] io::Error),
+    #[error(transparent)]
+    Aborted(#[from] JoinError),
+    #[error("this node allows no privileged containers; its operator can set docker.privileged")]
+    Privileged,
+    #[error("this node does not allow the capability {name}; its operator can add it to docker.capabilities")]
+    Capability { name: String },
+    #[error(
+        "this node does not allow the parameter {key}={value:?}, because it gives a container power over the host; its operator can set docker.privileged"
+    )]
+    Parameter { key: &'static str, value: String },
+    #[error("write the device of the volume without links: {real}")]
+    DeviceBehindLink { real: PathBuf },
+}
 
 /// Refuses paths and privileges that the node does not allow. Returns the checked mounts of the sandbox and the
 /// volumes. `guarded` has the parameters of the task that need a permission.
@@ -34,15 +60,14 @@ pub(super) async fn check(
     spec: &LaunchSpec,
     guarded: Vec<Parameter>,
     config: &DockerConfig,
-) -> Result<(Vec<Bind>, Mounts), String> {
+) -> Result<(Vec<Bind>, Mounts), PolicyError> {
     let (spec, config) = (spec.clone(), config.clone());
     // Looking up a path can block, for example on a network file system.
     let checking = tokio::task::spawn_blocking(move || {
         let allowed = &config.allowed;
         let docker = docker_info(&spec)?;
         if docker.privileged.unwrap_or(false) && !allowed.privileged {
-            return Err("this node allows no privileged containers; its operator can set docker.privileged"
-                .to_owned());
+            return Err(PolicyError::Privileged);
         }
         let mut mounts = Vec::new();
         let mut note = |real: &Path, inside: &str| {
@@ -57,7 +82,7 @@ pub(super) async fn check(
                 note(path, &mount.target);
             }
         }
-        let container = spec.container.as_ref().ok_or("the task has no container")?;
+        let container = spec.container.as_ref().ok_or(PlanError::NoContainer)?;
         let mut binds = binds::of_volumes(container, &spec.sandbox, &mut |path, inside| {
             let real = if let Some((path, volume)) = in_own_volume(path, &spec.sandbox, &spec.mounts)? {
                 resolve_below(&path, volume)?
@@ -71,7 +96,7 @@ pub(super) async fn check(
         })?;
         if spec.parent.is_some() {
             // The user of the parent can replace the directories above the sandbox.
-            let own = OpenSandbox::open(&spec.sandbox).map_err(|error| error.to_string())?;
+            let own = OpenSandbox::open(&spec.sandbox)?;
             note(own.path(), SANDBOX_PATH);
         }
         for shared in &spec.mounts {
@@ -88,7 +113,7 @@ pub(super) async fn check(
         binds.extend(secrets.map(|file| Bind::new(&file.host_path, &file.container_path, true)));
         Ok((binds, Mounts(mounts)))
     });
-    checking.await.map_err(|error| error.to_string())?
+    checking.await?
 }
 
 /// Refuses a parameter if the node does not give the permission that it needs.
@@ -96,30 +121,22 @@ fn check_permission(
     parameter: &Parameter,
     permission: Permission<'_>,
     config: &DockerConfig,
-) -> Result<(), String> {
+) -> Result<(), PolicyError> {
     let allowed = &config.allowed;
     match permission {
         Permission::Capability(name)
             if !allowed.privileged && !allowed.capabilities.iter().any(|own| own == name) =>
         {
-            Err(format!(
-                "this node does not allow the capability {name}; its operator can add it to docker.capabilities"
-            ))
+            Err(PolicyError::Capability { name: name.to_owned() })
         }
         Permission::Privileged if !allowed.privileged => {
             let (key, value) = parameter.to_flag();
-            Err(format!(
-                "this node does not allow the parameter {key}={value:?}, because it gives a container power over the host; its operator can set docker.privileged"
-            ))
+            Err(PolicyError::Parameter { key, value })
         }
         Permission::HostPath(path) => {
             let real = host_path(path, &allowed.host_paths, &config.owner.directory)?;
             // The engine gets the path as it is written, and would follow its links again.
-            if real == path {
-                Ok(())
-            } else {
-                Err(format!("write the device of the volume without links: {}", real.display()))
-            }
+            if real == path { Ok(()) } else { Err(PolicyError::DeviceBehindLink { real }) }
         }
         Permission::Capability(_) | Permission::Privileged => Ok(()),
     }
@@ -136,7 +153,7 @@ impl Mounts {
     ///
     /// # Errors
     /// A checked directory was replaced by another one.
-    pub(super) fn check(&self, found: &ContainerInspectResponse) -> Result<(), String> {
+    pub(super) fn check(&self, found: &ContainerInspectResponse) -> Result<(), MountError> {
         let pid = found.state.as_ref().and_then(|state| state.pid).unwrap_or_default();
         let id = found.id.as_deref().unwrap_or_default();
         let Some(root) = u32::try_from(pid).ok().and_then(|pid| processes::root_of(pid, id)) else {
@@ -148,9 +165,7 @@ impl Mounts {
         for (inside, checked) in &self.0 {
             match beneath::identify(&root, Path::new(inside)) {
                 Ok(mounted) if mounted != *checked && still_has_mounts() => {
-                    return Err(format!(
-                        "the host path of the volume {inside:?} was replaced while the container started; try again, and check who may write to its parent directory"
-                    ));
+                    return Err(MountError::Replaced { inside: inside.clone() });
                 }
                 _ => {}
             }
@@ -160,10 +175,9 @@ impl Mounts {
 }
 
 /// Resolves a host path, and refuses it if containers may not have it.
-fn host_path(path: &Path, allowed: &[PathBuf], data_dir: &Path) -> Result<PathBuf, String> {
+fn host_path(path: &Path, allowed: &[PathBuf], data_dir: &Path) -> Result<PathBuf, MountError> {
     let real = resolve(path)?;
-    let leads = if real == path { String::new() } else { format!(", which leads to {},", real.display()) };
-    let refused = |reason: String| Err(format!("the host path {}{leads} {reason}", path.display()));
+    let refused = |reason| Err(MountError::Forbidden { path: path.to_owned(), real: real.clone(), reason });
     let is_named = |path: &Path| allowed.iter().any(|allowed| resolve(allowed).is_ok_and(|own| own == path));
     let sockets: Vec<PathBuf> =
         ENGINE_SOCKETS.iter().filter_map(|socket| resolve(Path::new(socket)).ok()).collect();
@@ -172,23 +186,19 @@ fn host_path(path: &Path, allowed: &[PathBuf], data_dir: &Path) -> Result<PathBu
     let is_allowed =
         if sockets.contains(&real) { is_named(&real) } else { sockets.iter().any(|socket| is_named(socket)) };
     if sockets.iter().any(gives_engine) && !is_allowed {
-        return refused(format!(
-            "would give the container control of the engine, and so the whole host; the operator of this node can allow that by adding {} itself to docker.host_paths",
-            ENGINE_SOCKETS[0]
-        ));
+        return refused(ForbiddenPath::EngineSocket);
     }
     let keys = data_dir.join("identity");
     if keys.exists() && (real.starts_with(data_dir) || data_dir.starts_with(&real)) {
-        return refused("holds the keys of this node".to_owned());
+        return refused(ForbiddenPath::NodeKeys);
     }
     if allowed.iter().filter_map(|allowed| resolve(allowed).ok()).any(|allowed| real.starts_with(allowed)) {
         return Ok(real);
     }
     let names: Vec<String> = allowed.iter().map(|allowed| allowed.display().to_string()).collect();
-    refused(format!(
-        "is not below what this node allows ({}); its operator can add it to docker.host_paths",
-        if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
-    ))
+    refused(ForbiddenPath::NotAllowed {
+        allowed: if names.is_empty() { "nothing".to_owned() } else { names.join(", ") },
+    })
 }
 
 /// Resolves a directory that the agent shares with a container, and returns its path in the container, too. The operator
@@ -198,7 +208,7 @@ fn shared_directory(
     shared: &SharedDirectory,
     sandbox: &Path,
     config: &DockerConfig,
-) -> Result<(PathBuf, String), String> {
+) -> Result<(PathBuf, String), MountError> {
     let outermost = outermost(sandbox);
     let real = if let Some(volume) = &shared.volume {
         resolve_below(&shared.host_path, volume)?
@@ -216,32 +226,32 @@ fn in_own_volume<'a>(
     path: &Path,
     sandbox: &Path,
     mounts: &'a [SharedDirectory],
-) -> Result<Option<(PathBuf, &'a Path)>, String> {
+) -> Result<Option<(PathBuf, &'a Path)>, MountError> {
     let Ok(path) = path.strip_prefix(sandbox) else { return Ok(None) };
     let found = mounts.iter().find_map(|mount| {
         Some((mount, mount.volume.as_deref()?, path.strip_prefix(&mount.container_path).ok()?))
     });
     let Some((mount, volume, below)) = found else { return Ok(None) };
     if mount.is_read_only {
-        return Err(format!("the path {} is in a volume that the task may only read", path.display()));
+        return Err(MountError::ReadOnlyVolume { path: path.to_owned() });
     }
     // Unlike `join`, this adds no slash for an empty path.
     Ok(Some((mount.host_path.components().chain(below.components()).collect(), volume)))
 }
 
 /// Resolves a path in a sandbox or in a persistent volume, and refuses it if a link there leads out of it.
-fn resolve_below(path: &Path, directory: &Path) -> Result<PathBuf, String> {
+fn resolve_below(path: &Path, directory: &Path) -> Result<PathBuf, MountError> {
     let real = resolve(path)?;
     if real.starts_with(resolve(directory)?) {
         return Ok(real);
     }
-    let (path, directory, real) = (path.display(), directory.display(), real.display());
-    Err(format!("the path {path} of a volume leads out of {directory}, to {real}"))
+
+    Err(MountError::LeadsOut { path: path.to_owned(), directory: directory.to_owned(), real })
 }
 
 /// Resolves all links in a path. If the path does not exist, resolves the part that exists.
-fn resolve(path: &Path) -> Result<PathBuf, String> {
-    let failed = |error: io::Error| format!("the host path {} cannot be looked up: {error}", path.display());
+fn resolve(path: &Path) -> Result<PathBuf, MountError> {
+    let failed = |error: io::Error| MountError::Lookup { path: path.to_owned(), error };
     let (mut present, mut missing) = (path, Vec::new());
     loop {
         let error = match present.canonicalize() {
@@ -280,9 +290,17 @@ mod tests {
         symlink(allowed.join("db"), allowed.join("in")).expect("linked");
         symlink(root.join("nowhere"), allowed.join("dangling")).expect("linked");
         let check = |path: &Path| host_path(path, std::slice::from_ref(&allowed), &data);
-        assert_eq!(check(&allowed.join("db")), Ok(allowed.join("db")));
-        assert_eq!(check(&allowed.join("in")), Ok(allowed.join("db")), "the engine is given where it leads");
-        assert_eq!(check(&allowed.join("new/one")), Ok(allowed.join("new/one")), "the engine makes it");
+        assert_eq!(check(&allowed.join("db")).expect("allowed"), allowed.join("db"));
+        assert_eq!(
+            check(&allowed.join("in")).expect("allowed"),
+            allowed.join("db"),
+            "the engine is given where it leads"
+        );
+        assert_eq!(
+            check(&allowed.join("new/one")).expect("allowed"),
+            allowed.join("new/one"),
+            "the engine makes it"
+        );
         let through_proc = PathBuf::from(format!("/proc/self/root{}", root.join("srv-other").display()));
         for bad in [
             allowed.join("out"),
@@ -299,7 +317,12 @@ mod tests {
         let everything = [PathBuf::from("/")];
         assert!(host_path(Path::new("/etc"), &everything, &data).is_ok());
         for secret in [data.join("identity"), data.clone(), root] {
-            assert!(host_path(&secret, &everything, &data).expect_err("keys").contains("keys of this node"));
+            assert!(
+                host_path(&secret, &everything, &data)
+                    .expect_err("keys")
+                    .to_string()
+                    .contains("keys of this node")
+            );
         }
     }
 
@@ -311,7 +334,7 @@ mod tests {
             host_path(path, &allowed, data)
         };
         for other in ENGINE_SOCKETS {
-            let problem = check(Path::new(other), &["/", "/run", "/var/run"]).expect_err(other);
+            let problem = check(Path::new(other), &["/", "/run", "/var/run"]).expect_err(other).to_string();
             // Only root may look into the directory of containerd.
             let is_hidden = Path::new(other).try_exists().is_err();
             let wanted = if is_hidden { "cannot be looked up" } else { "docker.host_paths" };
@@ -354,13 +377,25 @@ mod tests {
         let nothing = HostAccess::default;
         let privileged = || HostAccess { privileged: true, ..nothing() };
         let capable = || HostAccess { capabilities: vec!["NET_ADMIN".to_owned()], ..nothing() };
-        assert!(check(device.0, device.1, nothing()).expect_err("refused").contains("docker.privileged"));
+        assert!(
+            check(device.0, device.1, nothing())
+                .expect_err("refused")
+                .to_string()
+                .contains("docker.privileged")
+        );
         assert!(check(device.0, device.1, capable()).is_err());
         assert!(check(device.0, device.1, privileged()).is_ok());
-        assert!(check(admin.0, admin.1, nothing()).expect_err("refused").contains("docker.capabilities"));
+        assert!(
+            check(admin.0, admin.1, nothing())
+                .expect_err("refused")
+                .to_string()
+                .contains("docker.capabilities")
+        );
         assert!(check(admin.0, admin.1, capable()).is_ok() && check(admin.0, admin.1, privileged()).is_ok());
         let etc = "source=etc,target=/e,volume-opt=o=bind,volume-opt=type=none,volume-opt=device=/etc";
-        assert!(check("mount", etc, privileged()).expect_err("refused").contains("docker.host_paths"));
+        assert!(
+            check("mount", etc, privileged()).expect_err("refused").to_string().contains("docker.host_paths")
+        );
         assert!(check("mount", etc, HostAccess { host_paths: vec!["/etc".into()], ..nothing() }).is_ok());
     }
 
@@ -395,7 +430,12 @@ mod tests {
         std::fs::create_dir_all(sandbox.join("data")).expect("made");
         symlink("/etc", sandbox.join("config")).expect("linked");
         assert!(resolve_below(&sandbox.join("data"), &sandbox).is_ok());
-        assert!(resolve_below(&sandbox.join("config"), &sandbox).expect_err("a link").contains("/etc"));
+        assert!(
+            resolve_below(&sandbox.join("config"), &sandbox)
+                .expect_err("a link")
+                .to_string()
+                .contains("/etc")
+        );
         let shared = |host_path: &Path, container_path: &str, volume: Option<&Path>| {
             let shared = SharedDirectory {
                 host_path: host_path.to_owned(),
@@ -407,15 +447,23 @@ mod tests {
             shared_directory(&shared, &sandbox.join("containers/task"), &config(HostAccess::default()))
         };
         let data = sandbox.join("data").canonicalize().expect("there");
-        assert_eq!(shared(&data, "here", None), Ok((data.clone(), format!("{SANDBOX_PATH}/here"))));
+        assert_eq!(
+            shared(&data, "here", None).expect("allowed"),
+            (data.clone(), format!("{SANDBOX_PATH}/here"))
+        );
         assert!(shared(&sandbox.join("config"), "/e", None).is_err());
         let volume = folder.path().join("volume");
         std::fs::create_dir(&volume).expect("made");
         symlink("/etc", volume.join("out")).expect("linked");
         let real = volume.canonicalize().expect("there");
-        assert_eq!(shared(&volume, "/v", Some(&volume)), Ok((real, "/v".to_owned())));
-        assert!(shared(&volume.join("out"), "/v", Some(&volume)).expect_err("a link").contains("/etc"));
-        let of_executor = shared(Path::new("/etc"), "/e", None).expect_err("not allowed");
+        assert_eq!(shared(&volume, "/v", Some(&volume)).expect("allowed"), (real, "/v".to_owned()));
+        assert!(
+            shared(&volume.join("out"), "/v", Some(&volume))
+                .expect_err("a link")
+                .to_string()
+                .contains("/etc")
+        );
+        let of_executor = shared(Path::new("/etc"), "/e", None).expect_err("not allowed").to_string();
         assert!(of_executor.contains("docker.host_paths"), "{of_executor}");
     }
 }

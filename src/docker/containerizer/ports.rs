@@ -13,6 +13,8 @@ use mesita_os::users;
 
 use super::container_plan::{ContainerPlan, docker_info};
 use super::labels;
+use super::plan_error::PlanError;
+use super::run_error::RunError;
 use crate::engine::{ReadContainers as _, explain};
 
 /// What a user can do if another program holds a port.
@@ -28,12 +30,12 @@ pub(super) fn bind(
     network: Network,
     publish: IpAddr,
     plan: &mut ContainerPlan,
-) -> Result<(), String> {
+) -> Result<(), PlanError> {
     let docker = docker_info(spec)?;
     let has_network = !plan.endpoints.is_empty() || matches!(network, Network::Bridge | Network::User);
     let has_ports = !docker.port_mappings.is_empty() || !plan.published.is_empty();
     if has_ports && !has_network {
-        return Err("port mappings and published ports need the network BRIDGE or USER".to_owned());
+        return Err(PlanError::PortsWithoutNetwork);
     }
     let is_in =
         |ranges: &[(u64, u64)], port: u64| ranges.iter().any(|(begin, end)| (*begin..=*end).contains(&port));
@@ -56,7 +58,7 @@ pub(super) fn bind(
         let host = mapping.host_port;
         let is_published = may_publish && !is_in(&spec.offered_ports, u64::from(host));
         if !is_published && !is_in(&spec.ports, u64::from(host)) {
-            return Err(format!("the host port {host} is not among the task's resources"));
+            return Err(PlanError::PortNotInResources { host });
         }
         bind(container_port(mapping)?, spec.host_addresses.get(&host).copied(), host.to_string());
     }
@@ -64,9 +66,7 @@ pub(super) fn bind(
         let mut hosts = (port.host..=last.unwrap_or(port.host)).map(u64::from);
         if let Some(host) = hosts.find(|host| is_in(&spec.offered_ports, *host) && !is_in(&spec.ports, *host))
         {
-            return Err(format!(
-                "the agent offers the host port {host} to all frameworks, so a task needs it among its resources; use a port mapping instead of the parameter publish"
-            ));
+            return Err(PlanError::PortOfferedToOthers { host });
         }
         let container_port = format!("{}/{}", port.container, port.protocol);
         let last = last.map(|last| format!("-{last}")).unwrap_or_default();
@@ -78,21 +78,20 @@ pub(super) fn bind(
 }
 
 /// The container's port of a mapping, as `80/tcp`.
-fn container_port(mapping: &PortMapping) -> Result<String, String> {
+fn container_port(mapping: &PortMapping) -> Result<String, PlanError> {
     let protocol = mapping.protocol.as_deref().unwrap_or("tcp").to_lowercase();
     if !is_protocol(&protocol) {
-        return Err(format!("the protocol {protocol:?} of a port mapping is none of tcp, udp, sctp"));
+        return Err(PlanError::UnknownProtocol { protocol });
     }
     if !(1..=65_535).contains(&mapping.container_port) {
-        return Err(format!("{} is not a valid container port", mapping.container_port));
+        return Err(PlanError::InvalidContainerPort { port: mapping.container_port });
     }
     Ok(format!("{}/{protocol}", mapping.container_port))
 }
 
-/// If the engine did not start a container because a port of the host is taken, explains who holds the port.
-pub(super) async fn explain_taken(client: &bollard::Docker, problem: &str) -> Option<String> {
-    let (address, is_udp) = taken_port(problem)?;
-    let port = format!("the host port {address}{} is taken", if is_udp { "/udp" } else { "" });
+/// The error for a host port that is taken. It names the container or process that has the port, if that can be found.
+pub(super) async fn explain_taken(client: &bollard::Docker, address: SocketAddr, is_udp: bool) -> RunError {
+    let port = format!("{address}{}", if is_udp { "/udp" } else { "" });
     let holder = match client.read_containers(Some(ListContainersOptionsBuilder::new().build())).await {
         Ok(running) => running.iter().find(|one| publishes(one, address.port(), is_udp)).map(name_of),
         Err(error) => {
@@ -107,10 +106,10 @@ pub(super) async fn explain_taken(client: &bollard::Docker, problem: &str) -> Op
             found.ok().flatten().map(|holder| described(holder, std::process::id()))
         }
     };
-    Some(match holder {
-        Some(holder) => format!("{port} by {holder}"),
-        None => format!("{port}; choose another one"),
-    })
+    match holder {
+        Some(holder) => RunError::PortHeld { port, holder },
+        None => RunError::PortTaken { port },
+    }
 }
 
 /// Says who holds a port, and what the user can do. `own_id` is the ID of this process, which also serves the APIs of
@@ -129,20 +128,6 @@ fn described(holder: Holder, own_id: u32) -> String {
         Holder::Process { pid, name } => format!("the process {name} ({pid}); {REMEDY}"),
         Holder::User(user) => format!("a process of {}; {REMEDY}", users::name_of(user)),
     }
-}
-
-/// Finds the port in an error of the engine, such as `Bind for 0.0.0.0:80 failed: port is already allocated` or
-/// `failed to bind host port 127.0.0.1:53/udp: address already in use`. Returns its address, and whether its protocol is
-/// UDP.
-fn taken_port(problem: &str) -> Option<(SocketAddr, bool)> {
-    if !problem.contains("port is already allocated") && !problem.contains("address already in use") {
-        return None;
-    }
-    // Depending on the engine's version, the protocol or the address of the container follows without a space.
-    let address_at_start =
-        |word: &str| (1..=word.len()).rev().find_map(|end| word.get(..end)?.parse::<SocketAddr>().ok());
-    let address = problem.split_whitespace().find_map(address_at_start)?;
-    Some((address, problem.contains("udp")))
 }
 
 fn publishes(container: &ContainerSummary, port: u16, is_udp: bool) -> bool {
@@ -171,35 +156,5 @@ mod tests {
         let holder = || Holder::Process { pid: 7, name: "nginx".to_owned() };
         assert_eq!(described(holder(), 8), "the process nginx (7); stop that, or choose another port");
         assert!(described(holder(), 7).starts_with("an API of this cluster; choose another port"));
-    }
-
-    #[test]
-    fn the_taken_port_is_found_in_the_engine_s_errors() {
-        for (problem, address, is_udp) in [
-            (
-                "driver failed programming external connectivity on endpoint web (1f): Bind for 0.0.0.0:8080 failed: port is already allocated",
-                "0.0.0.0:8080",
-                false,
-            ),
-            (
-                "driver failed programming external connectivity on endpoint dns (1f): Error starting userland proxy: listen udp4 127.0.0.1:53: bind: address already in use",
-                "127.0.0.1:53",
-                true,
-            ),
-            ("listen tcp6 [::1]:80: bind: address already in use", "[::1]:80", false),
-            ("failed to bind host port 0.0.0.0:53/udp: address already in use", "0.0.0.0:53", true),
-            (
-                "failed to bind host port for 0.0.0.0:80:172.17.0.2:8080/tcp: address already in use",
-                "0.0.0.0:80",
-                false,
-            ),
-        ] {
-            assert_eq!(
-                taken_port(problem),
-                Some((address.parse().expect("an address"), is_udp)),
-                "{problem}"
-            );
-        }
-        assert_eq!(taken_port("no such image: 1.2.3.4:80"), None);
     }
 }

@@ -11,13 +11,14 @@ use mesita_base::id::AgentId;
 use mesita_os::files::{private_directory, remove};
 
 use super::containers::Shared;
+use super::state_error::StateError;
 
 /// The file beside the log checkpoints that says that the last run of the agent ended with a loss of power.
 const MARKER_FILE: &str = "power-loss";
 
 impl Shared {
     /// Kills all containers of an agent that has ended. They stay in the engine, with their files.
-    pub(super) async fn power_off(&self) -> Result<(), String> {
+    pub(super) async fn power_off(&self) -> Result<(), StateError> {
         for starting in self.state().starting.values() {
             starting.send_replace(true);
         }
@@ -28,10 +29,10 @@ impl Shared {
         let marker = self.power_loss_marker();
         let written =
             private_directory(&self.config.log_checkpoint_dir).and_then(|()| fs::write(&marker, ""));
-        written.map_err(|error| format!("cannot write {}: {error}", marker.display()))
+        written.map_err(|error| StateError::Write { path: marker, error })
     }
 
-    async fn halt_all(&self) -> Result<(), String> {
+    async fn halt_all(&self) -> Result<(), StateError> {
         let Some(agent_id) = self.agent_with_containers() else { return Ok(()) };
         let listed = self.list(&agent_id).await?;
         join_all(listed.iter().filter_map(|found| found.id.as_deref()).map(|id| self.halt(id))).await;

@@ -15,12 +15,12 @@ use super::labels::{self, DataOwner};
 use super::ownership::{ProjectContainer, is_anonymous};
 use super::replacement::{self, is_set_aside};
 use super::{claims, engine_networks, project_networks};
-use crate::engine::{explain, is_absent, is_conflict};
+use crate::engine::{EngineError, Refusal, explain, is_absent, is_conflict};
 
 impl Shared {
     /// Removes what this cluster has left of a project. Containers of Docker Compose stay: the cluster may not have
     /// taken over all services.
-    pub(super) async fn prune(&self, request: &Prune) -> Result<Pruned, String> {
+    pub(super) async fn prune(&self, request: &Prune) -> Result<Pruned, EngineError> {
         let client = self.engine.client().await?;
         // The cluster itself may stop or remove these containers now.
         self.state().restarting.retain(|place| place.project != request.project);
@@ -101,7 +101,7 @@ async fn prune(
     request: &Prune,
     containers: &[ProjectContainer],
     node: &DataOwner,
-) -> Result<Pruned, String> {
+) -> Result<Pruned, EngineError> {
     let removals = containers.iter().map(|found| async move {
         let removed = match found.is_running {
             true => replacement::stop_and_remove(client, &found.id).await,
@@ -120,17 +120,23 @@ async fn prune(
 }
 
 /// Returns why networks stay that no container uses.
-async fn remove_networks(client: &Docker, request: &Prune, node: &DataOwner) -> Result<Vec<String>, String> {
+async fn remove_networks(
+    client: &Docker,
+    request: &Prune,
+    node: &DataOwner,
+) -> Result<Vec<String>, EngineError> {
     if !request.networks {
         return Ok(Vec::new());
     }
-    let all = client.list_networks(None).await.map_err(|error| explain(&error))?;
+    let all = client.list_networks(None).await?;
     let removals =
         all.iter().filter(|network| is_of_project(network, request, node)).map(|network| async move {
             let name = network.name.as_deref()?;
-            let problem = engine_networks::remove(client, network.id.as_deref()?).await.err()?.to_string();
-            let is_in_use = problem.contains("active endpoints") || problem.contains("is being used");
-            (!is_in_use).then(|| format!("the network {name} stays: {problem}"))
+            let problem = engine_networks::remove(client, network.id.as_deref()?).await.err()?;
+            if problem.refusal() == Some(Refusal::NetworkInUse) {
+                return None;
+            }
+            Some(format!("the network {name} stays: {problem}"))
         });
     Ok(join_all(removals).await.into_iter().flatten().collect())
 }
@@ -155,12 +161,12 @@ async fn remove_volumes(
     client: &Docker,
     request: &Prune,
     removed: &[ProjectContainer],
-) -> Result<Pruned, String> {
+) -> Result<Pruned, EngineError> {
     let (mut pruned, leftovers) = (Pruned::default(), &request.leftovers);
     if !leftovers.unnamed_volumes && !leftovers.all_volumes && leftovers.volumes.is_empty() {
         return Ok(pruned);
     }
-    let listed = client.list_volumes(None::<ListVolumesOptions>).await.map_err(|error| explain(&error))?;
+    let listed = client.list_volumes(None::<ListVolumesOptions>).await?;
     let volumes = listed.volumes.unwrap_or_default();
     let removals =
         volumes.iter().filter(|volume| is_unwanted(volume, request, removed)).map(|volume| async move {

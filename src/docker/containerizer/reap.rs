@@ -82,8 +82,7 @@ impl Reaper {
             let task = labels.get(labels::TASK).cloned().unwrap_or_default();
             reaped.orphans.push(Orphan { container: name, task });
         }
-        let (removed, problems) =
-            reap_networks(client, leftovers, dry_run).await.map_err(EngineError::Request)?;
+        let (removed, problems) = reap_networks(client, leftovers, dry_run).await?;
         reaped.networks = removed;
         reaped.problems.extend(problems);
         Ok(reaped)
@@ -148,7 +147,7 @@ pub(super) async fn reap_networks(
     client: &bollard::Docker,
     leftovers: &Leftovers,
     dry_run: bool,
-) -> Result<(Vec<String>, Vec<String>), String> {
+) -> Result<(Vec<String>, Vec<String>), EngineError> {
     let here = owner::place();
     let (mut removed, mut problems) = (Vec::new(), Vec::new());
     for network in engine_networks::list(client, "label", labels::OWNER).await? {

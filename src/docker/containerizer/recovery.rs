@@ -17,12 +17,13 @@ use super::containers::{RETRY_DELAYS, Shared, TaskContext};
 use super::engine_absence::RECOVERY_PATIENCE;
 use super::group_network::{JoinedNetworks, is_holder};
 use super::logs::{self, Copier};
+use super::state_error::StateError;
 use super::{binds, claims, labels};
-use crate::engine::{ReadContainers as _, explain, is_absent};
+use crate::engine::{EngineError, ReadContainers as _, is_absent};
 
 impl Shared {
     /// Every container of an agent, running or not.
-    pub(super) async fn list(&self, agent_id: &AgentId) -> Result<Vec<ContainerSummary>, String> {
+    pub(super) async fn list(&self, agent_id: &AgentId) -> Result<Vec<ContainerSummary>, EngineError> {
         let label = format!("{}={agent_id}", labels::AGENT);
         claims::list(self.engine.client().await?, &[&label]).await
     }
@@ -31,7 +32,7 @@ impl Shared {
         self: Arc<Self>,
         agent_id: Option<AgentId>,
         known: Vec<LaunchSpec>,
-    ) -> Result<Vec<Survivor>, String> {
+    ) -> Result<Vec<Survivor>, StateError> {
         let Some(agent_id) = agent_id else { return Ok(Vec::new()) };
         self.state().agent_id = Some(agent_id.clone());
         let listed = match self.list(&agent_id).await {
@@ -83,13 +84,12 @@ impl Shared {
             self.remove(holder).await?;
         }
         self.release_unused_claims().await?;
-        self.forget_power_loss()
-            .map_err(|error| format!("cannot remove the note of a loss of power: {error}"))?;
+        self.forget_power_loss().map_err(|error| StateError::PowerLossMarker { error })?;
         Ok(survivors)
     }
 
     /// Finds out what became of a container while the agent did not run.
-    async fn survivor(self: Arc<Self>, spec: LaunchSpec) -> Result<SurvivorState, String> {
+    async fn survivor(self: Arc<Self>, spec: LaunchSpec) -> Result<SurvivorState, EngineError> {
         let at = self.clock.now().wall;
         let lost = SurvivorState::Ended { exit: Exit::Lost, at, out_of_memory: false };
         let (name, run) = (self.engine_name(&spec.container_id), self.kept_run(&spec.container_id));
@@ -104,7 +104,7 @@ impl Shared {
                 return Ok(SurvivorState::Ended { exit, at, out_of_memory: false });
             }
             Err(error) if is_absent(&error) => return Ok(lost),
-            Err(error) => return Err(explain(&error)),
+            Err(error) => return Err(error.into()),
         };
         // The container may still run although its user was deleted.
         let account = spec.user.as_deref().and_then(|user| users::find(user).ok());
@@ -133,7 +133,7 @@ impl Shared {
             let started = Arc::clone(&self).track(spec, account, &found, attached, networks);
             return Ok(SurvivorState::Running(started));
         }
-        let end = self.end_after_absence(client, &found).await.map_err(|error| explain(&error))?;
+        let end = self.end_after_absence(client, &found).await?;
         match end.filter(|_| run.is_none_or(|run| run.has_started(&found))) {
             Some((exit, out_of_memory)) => {
                 // Copy what the container wrote while the agent did not run. Report its exit even if that fails.
@@ -167,7 +167,7 @@ impl Shared {
         }
     }
 
-    pub(super) async fn destroy_all(&self) -> Result<(), String> {
+    pub(super) async fn destroy_all(&self) -> Result<(), EngineError> {
         self.end_starts().await;
         self.state().running.clear();
         let Some(agent_id) = self.agent_with_containers() else { return Ok(()) };

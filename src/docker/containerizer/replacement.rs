@@ -13,14 +13,16 @@ use futures_util::future::try_join_all;
 use mesita_agent::core::container::LaunchFailure;
 use mesita_api::kept_container::compose_labels;
 
+use super::claims::ClaimError;
 use super::container_plan::ContainerPlan;
 use super::containers::{TaskContext, is_running};
 use super::kept_start::KeptStart;
 use super::ownership::{ContainerOwner, ProjectContainer, Role};
+use super::run_error::RunError;
 use super::start::{self, refused};
 use super::start_permit::StartPermit;
 use super::{binds, engine_networks, kept_plan, labels, release_images};
-use crate::engine::{ReadContainers as _, explain, find_image, if_present, is_absent, is_conflict};
+use crate::engine::{EngineError, ReadContainers as _, Refusal, find_image, if_present};
 
 /// Attempts to create a container whose name is taken. The engine reserves a name before it knows the container, and frees
 /// it after it has forgotten the container.
@@ -91,7 +93,7 @@ impl KeptStart<'_> {
         } else {
             Ok(removals.await)
         };
-        if let Err(failure) = removed.and_then(|removed| removed.map_err(LaunchFailure::Prepare)) {
+        if let Err(failure) = removed.and_then(|removed| removed.map_err(LaunchFailure::prepare)) {
             // The next task must not start this container beside its predecessor.
             self.task.shared.end(created.id.as_deref().unwrap_or_default()).await;
             return Err(failure);
@@ -159,14 +161,18 @@ impl KeptStart<'_> {
         &self,
         mut name: String,
         plan: ContainerPlan,
-    ) -> Result<ContainerInspectResponse, String> {
+    ) -> Result<ContainerInspectResponse, RunError> {
         let Self { task: TaskContext { shared, client, spec }, service, .. } = *self;
         let mut attempts = 0;
         let more_networks = loop {
             attempts += 1;
             let problem = match start::create(shared, client, &name, plan.clone()).await {
                 Ok(networks) => break networks,
-                Err(problem) if problem.contains("already in use") && attempts < MAX_NAME_ATTEMPTS => problem,
+                Err(problem)
+                    if problem.refusal() == Some(Refusal::NameTaken) && attempts < MAX_NAME_ATTEMPTS =>
+                {
+                    problem
+                }
                 Err(problem) => return Err(problem),
             };
             match self.resolve_conflict(&name).await? {
@@ -188,7 +194,7 @@ impl KeptStart<'_> {
                 // Of two owners that race, at least one sees the container of the other.
                 self.task.containers_beside(service, &data).await?;
             }
-            client.read_container(&name).await.map_err(|error| explain(&error))
+            client.read_container(&name).await.map_err(RunError::from)
         };
         let completed = Box::pin(completing).await;
         if completed.is_err() {
@@ -197,7 +203,7 @@ impl KeptStart<'_> {
         completed
     }
 
-    async fn resolve_conflict(&self, name: &str) -> Result<NameConflict, String> {
+    async fn resolve_conflict(&self, name: &str) -> Result<NameConflict, EngineError> {
         let Some(holder) = if_present(self.task.client.read_container(name).await)? else {
             return Ok(NameConflict::Retry);
         };
@@ -218,9 +224,9 @@ impl KeptStart<'_> {
         Ok(if evades { NameConflict::Evade } else { NameConflict::Fail })
     }
 
-    async fn remove_replaced(&self, other: &ProjectContainer) -> Result<(), String> {
+    async fn remove_replaced(&self, other: &ProjectContainer) -> Result<(), ClaimError> {
         let client = self.task.client;
-        let failed = |problem: String| format!("cannot replace the container {}: {problem}", other.name);
+        let failed = |error| ClaimError::Replace { name: other.name.clone(), error };
         if other.is_taken_over(self.kept.takes_over_before) {
             return stop_and_remove(client, &other.id).await.map_err(failed);
         }
@@ -241,39 +247,34 @@ impl KeptStart<'_> {
 }
 
 /// Renames a container. One that is gone is no error.
-pub(super) async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), String> {
+pub(super) async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), EngineError> {
     if_present(client.rename_container(id, RenameContainerOptionsBuilder::new().name(name).build()).await)?;
     Ok(())
 }
 
 /// Stops a container with its own signal and timeout. One that is gone is no error.
-pub(super) async fn stop(client: &Docker, id: &str) -> Result<(), String> {
+pub(super) async fn stop(client: &Docker, id: &str) -> Result<(), EngineError> {
     if_present(client.clone().with_timeout(STOP_TIMEOUT).stop_container(id, None).await)?;
     Ok(())
 }
 
 /// Does the same, and then removes the container without its volumes.
-pub(super) async fn stop_and_remove(client: &Docker, id: &str) -> Result<(), String> {
+pub(super) async fn stop_and_remove(client: &Docker, id: &str) -> Result<(), EngineError> {
     stop(client, id).await?;
     remove(client, id, true).await
 }
 
 /// Removes a container without its volumes, and returns when it is gone.
-pub(super) async fn remove(client: &Docker, id: &str, is_forced: bool) -> Result<(), String> {
+pub(super) async fn remove(client: &Docker, id: &str, is_forced: bool) -> Result<(), EngineError> {
     let mut attempts = 0;
     loop {
         attempts += 1;
         let options = RemoveContainerOptionsBuilder::new().force(is_forced).build();
-        match client.remove_container(id, Some(options)).await {
-            Err(error)
-                if is_conflict(&error)
-                    && explain(&error).contains("in progress")
-                    && attempts < MAX_NAME_ATTEMPTS =>
-            {
+        match if_present(client.remove_container(id, Some(options)).await) {
+            Err(error) if error.refusal() == Some(Refusal::InProgress) && attempts < MAX_NAME_ATTEMPTS => {
                 tokio::time::sleep(NAME_INTERVAL).await;
             }
-            Err(error) if !is_absent(&error) => return Err(explain(&error)),
-            _ => return Ok(()),
+            removed => return removed.map(drop),
         }
     }
 }

@@ -21,7 +21,8 @@ use super::container_plan::{ContainerPlan, docker_info};
 use super::containers::{Shared, TaskContext, is_running, started_at};
 use super::group_network::GroupMember;
 use super::ownership::ProjectContainer;
-use crate::engine::{ReadContainers as _, explain, if_applicable, if_present, is_absent};
+use super::sharing_error::SharingError;
+use crate::engine::{EngineError, ReadContainers as _, if_applicable, if_present, is_absent};
 
 /// How long the agent leaves a container without its network. A deployment that replaced the owner of the network ends
 /// the container within this time, and then no task is lost.
@@ -32,7 +33,10 @@ impl TaskContext<'_> {
     ///
     /// # Errors
     /// No container of that service runs on this machine, or the definition also describes a network of its own.
-    pub(super) async fn join_service(self, plan: &mut ContainerPlan) -> Result<Option<GroupMember>, String> {
+    pub(super) async fn join_service(
+        self,
+        plan: &mut ContainerPlan,
+    ) -> Result<Option<GroupMember>, SharingError> {
         let Some(service) = plan.network_of.take() else { return Ok(None) };
         let (owner, name) = self.container_of_service(&service, "network").await?;
         GroupMember::of_owner(plan, owner, &name).map(Some)
@@ -44,7 +48,7 @@ impl TaskContext<'_> {
         self,
         service: &str,
         what: &str,
-    ) -> Result<(ContainerInspectResponse, String), String> {
+    ) -> Result<(ContainerInspectResponse, String), SharingError> {
         let Self { shared, client, spec } = self;
         let mut names: Vec<String> =
             shared.containers_of_sibling(spec, service).iter().map(|id| shared.engine_name(id)).collect();
@@ -71,8 +75,9 @@ impl TaskContext<'_> {
             let number = labels.and_then(|labels| labels.get(CONTAINER_NUMBER)?.parse::<u32>().ok());
             (Reverse(number.unwrap_or(u32::MAX)), started_at(found))
         });
-        chosen.ok_or_else(|| {
-            format!("the container uses the {what} of the service {service:?}, of which no container runs on this machine")
+        chosen.ok_or_else(|| SharingError::ServiceNotRunning {
+            what: what.to_owned(),
+            service: service.to_owned(),
         })
     }
 }
@@ -116,7 +121,7 @@ impl Shared {
         }
     }
 
-    async fn end_if_cut_off(&self, container_id: &ContainerId, owner: &str) -> Result<(), String> {
+    async fn end_if_cut_off(&self, container_id: &ContainerId, owner: &str) -> Result<(), EngineError> {
         let client = self.engine.client().await?;
         let own_start = self.state().running.get(container_id).and_then(|running| running.started_at);
         match client.read_container(owner).await {
@@ -126,7 +131,7 @@ impl Shared {
             {
                 return Ok(());
             }
-            Err(error) if !is_absent(&error) => return Err(explain(&error)),
+            Err(error) if !is_absent(&error) => return Err(error.into()),
             _ => {}
         }
         match self.state().running.get_mut(container_id) {
@@ -134,6 +139,6 @@ impl Shared {
             None => return Ok(()),
         }
         tracing::info!(container = %container_id, "ending a container whose network has ended with another service");
-        Ok(if_applicable(client.stop_container(&self.engine_name(container_id), None).await)?)
+        if_applicable(client.stop_container(&self.engine_name(container_id), None).await)
     }
 }

@@ -24,6 +24,7 @@ use super::container_plan::ContainerPlan;
 use super::containers::{Shared, TaskContext};
 use super::engine_networks::BRIDGE_NAME;
 use super::later_services::added_services;
+use super::network_errors::NetworkError;
 use super::probe::ProbeTarget;
 use crate::engine::explain;
 
@@ -222,13 +223,13 @@ fn role_names(spec: &LaunchSpec) -> impl Iterator<Item = &String> {
 }
 
 /// Checks that a container has got addresses for these names, which the engine does not know.
-pub(super) fn check_role_names(spec: &LaunchSpec, host: &HostConfig) -> Result<(), String> {
+pub(super) fn check_role_names(spec: &LaunchSpec, host: &HostConfig) -> Result<(), NetworkError> {
     let is_known = |name: &&String| {
         host.extra_hosts.iter().flatten().any(|entry| entry.starts_with(&format!("{name}:")))
     };
-    role_names(spec).find(|name| !is_known(name)).map_or(Ok(()), |name| {
-        Err(format!("mesita has no address for {name}: x-mesita.primary needs a bridge network of a Docker engine that runs as root on this Linux machine, and a node must run as root, too"))
-    })
+    role_names(spec)
+        .find(|name| !is_known(name))
+        .map_or(Ok(()), |name| Err(NetworkError::NoRoleAddress { name: name.clone() }))
 }
 
 /// Whether a task is an instance of a service, and not a container of a group or of a single run.

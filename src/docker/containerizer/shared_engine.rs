@@ -23,7 +23,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 use nix::sys::signal::Signal;
 
 use super::containers::{RETRY_DELAYS, Shared, TaskContext, is_running, started_at};
-use crate::engine::{ReadContainers as _, explain, is_absent, is_podman, time_parameter};
+use crate::engine::{EngineError, ReadContainers as _, is_absent, is_podman, time_parameter};
 
 /// Time that the events about the end of a container get to arrive, after the engine has reported that end.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -267,7 +267,7 @@ impl TaskContext<'_> {
     pub(super) async fn await_restart(
         self,
         before: &ContainerInspectResponse,
-    ) -> Result<RestartOutcome, String> {
+    ) -> Result<RestartOutcome, EngineError> {
         let (container_id, code) = (self.spec.container_id.clone(), exit_code(before));
         let message =
             format!("its container exited with status {code}, and the engine restarts it after a delay");
@@ -283,7 +283,7 @@ impl TaskContext<'_> {
                 Ok(found) if started_at(&found) != started_at(before) => return Ok(RestartOutcome::Done),
                 Ok(_) => {}
                 Err(error) if is_absent(&error) => return Ok(RestartOutcome::Stopped(code)),
-                Err(error) => return Err(explain(&error)),
+                Err(error) => return Err(error.into()),
             }
         }
     }

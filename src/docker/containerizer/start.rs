@@ -14,7 +14,6 @@ use mesita_agent::containerizer::{TerminalControl as _, sandbox};
 use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec, Started};
 use mesita_api::config::EngineSharing;
 use mesita_api::docker::NetworkEndpoint;
-use mesita_api::task_labels::NETWORKS;
 use mesita_os::users::{self, Account};
 use tokio::sync::watch;
 
@@ -23,13 +22,16 @@ use super::container_plan::{self, ContainerPlan, name_of};
 use super::containers::{Shared, TaskContext};
 use super::group_network::JoinedNetworks;
 use super::kept_start::KeptStart;
+use super::later_services::HostsError;
+use super::network_errors::NetworkError;
 use super::network_usage::NetworkUse;
+use super::run_error::RunError;
 use super::services::ForwardedHosts;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
 use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
 use crate::engine::{
-    OwnContainer, ReadContainers as _, add_proxies, explain, mounts_subpaths, sets_mac_addresses,
+    EngineError, OwnContainer, ReadContainers as _, Refusal, add_proxies, mounts_subpaths, sets_mac_addresses,
 };
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
@@ -70,23 +72,23 @@ impl Shared {
         TaskContext { shared: &self, client, spec: &spec }.ensure_images(&plan).await?;
         self.unpack_mounted_files(&mut spec).await?;
         if spec.container.as_ref().is_some_and(|container| container.mesos.is_some()) {
-            mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::Prepare)?;
+            mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::prepare)?;
         }
         let task = TaskContext { shared: &self, client, spec: &spec };
         let defined: Vec<String> = plan.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
-        task.forward_own_names(&plan).await.map_err(LaunchFailure::Prepare)?;
-        let (uses, chosen) = task.join_networks(&mut plan).await.map_err(LaunchFailure::Prepare)?;
+        task.forward_own_names(&plan).await.map_err(LaunchFailure::prepare)?;
+        let (uses, chosen) = task.join_networks(&mut plan).await.map_err(LaunchFailure::prepare)?;
         let mut services = Box::pin(task.find_services(&defined, &mut plan)).await;
         let forwarded = Box::pin(task.find_forwarded_services(&defined, &plan)).await;
-        super::services::check_role_names(&spec, &plan.host).map_err(LaunchFailure::Prepare)?;
+        super::services::check_role_names(&spec, &plan.host).map_err(LaunchFailure::prepare)?;
         Box::pin(task.leave_ports_to_node(&mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
         services.extend(Box::pin(task.add_name_servers(&mut plan)).await);
-        Box::pin(task.find_other_containers(&mut plan)).await.map_err(LaunchFailure::Prepare)?;
+        Box::pin(task.find_other_containers(&mut plan)).await.map_err(LaunchFailure::prepare)?;
         let shared = Box::pin(task.join_service(&mut plan)).await;
-        let group = match shared.map_err(LaunchFailure::Prepare)? {
+        let group = match shared.map_err(LaunchFailure::prepare)? {
             Some(member) => Some(member),
-            None => task.join_group(&mut plan).await.map_err(LaunchFailure::Prepare)?,
+            None => task.join_group(&mut plan).await.map_err(LaunchFailure::prepare)?,
         };
         let networks = JoinedNetworks { uses, group, services };
         // The engine completes a start even if the caller drops this future. So a separate task waits for it.
@@ -121,13 +123,13 @@ impl Shared {
         let client = self.engine.client().await?;
         let (mut binds, mut mounts) = policy::check(&spec, std::mem::take(&mut plan.guarded), &self.config)
             .await
-            .map_err(LaunchFailure::Start)?;
+            .map_err(LaunchFailure::start)?;
         let links = kept_plan::adapt_binds(&spec, &mut binds, &self.config.log_checkpoint_dir);
         let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
-        binds::add(binds, &selinux, &plan.bind_options, &mut plan.host).map_err(LaunchFailure::Start)?;
+        binds::add(binds, &selinux, &plan.bind_options, &mut plan.host).map_err(LaunchFailure::start)?;
         let task = TaskContext { shared: &self, client, spec: &spec };
         let claim = Box::pin(task.claim(binds::data_of(&plan.host))).await;
-        let (guard, others) = claim.map_err(LaunchFailure::Prepare)?;
+        let (guard, others) = claim.map_err(LaunchFailure::prepare)?;
         networks.services.extend(guard);
         let digest = kept_plan::complete(&spec, &mut plan, &chosen);
         // These are no part of the digest, so that they replace no container of an earlier version.
@@ -140,8 +142,8 @@ impl Shared {
             Box::pin(local_ports::add(client, &mut plan)).await;
         }
         let unchanged = Box::pin(creation::apply_options(client, &plan.host)).await;
-        mounts.forget(&unchanged.map_err(LaunchFailure::Start)?);
-        let turn = self.hooks.take_turn(&spec, &mut permit).await?;
+        mounts.forget(&unchanged.map_err(LaunchFailure::start)?);
+        let pre_start_lock = self.hooks.lock_pre_start(&spec, &mut permit).await?;
         let running = async {
             let started = match spec.service.as_ref().zip(spec.kept()).zip(digest) {
                 Some(((service, kept), digest)) => {
@@ -151,7 +153,7 @@ impl Shared {
                 None => Ok(Box::pin(task.run_container(plan, &chosen, &mut permit)).await?),
             };
             let Ok((found, _)) = &started else { return Ok(started) };
-            mounts.check(found).map_err(LaunchFailure::Start)?;
+            mounts.check(found).map_err(LaunchFailure::start)?;
             Box::pin(task.finish_start(found, &mut permit)).await?;
             Ok::<Result<StartedContainer, Exit>, LaunchFailure>(started)
         };
@@ -172,7 +174,7 @@ impl Shared {
                 Err(failure)
             }
         };
-        drop(turn);
+        drop(pre_start_lock);
         outcome
     }
 }
@@ -197,7 +199,7 @@ impl TaskContext<'_> {
 
     /// Lets the names of the task's service lead to the proxy, if the task asks for that. The engine would lead clients to its
     /// container before that is healthy. The networks in the plan must have the names of the definition.
-    async fn forward_own_names(self, plan: &ContainerPlan) -> Result<(), String> {
+    async fn forward_own_names(self, plan: &ContainerPlan) -> Result<(), HostsError> {
         let Some(service) = self.spec.service.as_ref().filter(|_| self.spec.forwarding.own_names) else {
             return Ok(());
         };
@@ -211,7 +213,7 @@ impl TaskContext<'_> {
     async fn join_networks(
         self,
         plan: &mut ContainerPlan,
-    ) -> Result<(Vec<NetworkUse>, Vec<Ipv4Addr>), String> {
+    ) -> Result<(Vec<NetworkUse>, Vec<Ipv4Addr>), NetworkError> {
         let Self { shared, client, spec } = self;
         let (mut uses, mut chosen) = (Vec::new(), Vec::new());
         for endpoint in &mut plan.endpoints {
@@ -254,7 +256,8 @@ impl TaskContext<'_> {
                 Err(problem) => problem,
             };
             drop(networks);
-            let Some(delay) = delays.next().filter(|_| is_address_taken(&problem)) else {
+            let Some(delay) = delays.next().filter(|_| problem.refusal() == Some(Refusal::AddressTaken))
+            else {
                 return Err(refused(problem));
             };
             shared.end(name).await;
@@ -270,16 +273,12 @@ impl TaskContext<'_> {
 }
 
 /// A container that has started, and the connection that delivers its output.
-pub(super) type StartedContainer = (ContainerInspectResponse, Result<logs::Attached, String>);
+pub(super) type StartedContainer = (ContainerInspectResponse, Result<logs::Attached, EngineError>);
 
 /// The failure of a launch whose container the engine has refused.
-pub(super) fn refused(problem: String) -> LaunchFailure {
+pub(super) fn refused(problem: impl Into<RunError>) -> LaunchFailure {
+    let problem: RunError = problem.into();
     LaunchFailure::Start(format!("Failed to run the container: {problem}"))
-}
-
-/// Whether Docker or Podman says that another container has an address. A port that is taken has a lower-case "address".
-pub(super) fn is_address_taken(problem: &str) -> bool {
-    problem.contains("Address already in use") || problem.contains("is already allocated to container")
 }
 
 /// Networks of the engine, and its descriptions of a container in them.
@@ -291,7 +290,7 @@ pub(super) async fn create(
     client: &bollard::Docker,
     name: &str,
     plan: ContainerPlan,
-) -> Result<Endpoints, String> {
+) -> Result<Endpoints, RunError> {
     let ContainerPlan { mut body, mut host, endpoints, name_servers, platform, .. } = plan;
     host.dns = host.dns.or(name_servers);
     // The paths of a test are those of its own process. Those of a lasting cluster are the machine's, as under Compose.
@@ -304,12 +303,11 @@ pub(super) async fn create(
     // Engines before API 1.44 accept only one network here. Later ones lose settings of those that are connected later.
     let takes_all = (has_mac_address || endpoints.len() > 1) && sets_mac_addresses(client).await?;
     if has_mac_address && !takes_all {
-        return Err("this Docker engine cannot set the hardware address of a container; upgrade it to version 25 or newer".to_owned());
+        return Err(RunError::MacAddressUnsupported);
     }
     let mut volumes = host.mounts.iter().flatten().filter_map(|mount| mount.volume_options.as_ref());
     if volumes.any(|options| options.subpath.is_some()) && !mounts_subpaths().await? {
-        return Err("this Docker engine cannot mount a part of a volume; upgrade it to version 26 or newer"
-            .to_owned());
+        return Err(RunError::SubpathUnsupported);
     }
     let has_own_log_driver = parameters::has_own_log_driver(&host);
     let mut first: Endpoints = endpoints.into_iter().map(settings).collect();
@@ -327,28 +325,20 @@ pub(super) async fn create(
     body.host_config = Some(host);
     let options =
         CreateContainerOptionsBuilder::new().name(name).platform(&platform.unwrap_or_default()).build();
-    let created = match client.create_container(Some(options.clone()), body.clone()).await {
-        Err(error) if !has_own_log_driver && explain(&error).contains("log driver") => {
+    let created = client.create_container(Some(options.clone()), body.clone()).await;
+    match created.map_err(EngineError::from) {
+        Err(error) if !has_own_log_driver && error.refusal() == Some(Refusal::UnknownLogDriver) => {
             tracing::warn!(
                 "this engine has no log driver 'local': it may change binary output of containers"
             );
             let host_config = body.host_config.map(|host| HostConfig { log_config: None, ..host });
             let body = ContainerCreateBody { host_config, ..body };
-            client.create_container(Some(options), body).await
+            client.create_container(Some(options), body).await?;
+            Ok(others)
         }
-        created => created,
-    };
-    created.map(|_| others).map_err(|error| with_advice(explain(&error)))
-}
-
-/// Says what to do about a missing network.
-fn with_advice(problem: String) -> String {
-    if problem.starts_with("network ") && problem.ends_with(" not found") {
-        return format!(
-            "{problem}; create it with 'docker network create', or define it in the app's label {NETWORKS}"
-        );
+        Err(error) => Err(error.into()),
+        Ok(_) => Ok(others),
     }
-    problem
 }
 
 /// The name of a network, and the engine's description of a container in it.
@@ -372,10 +362,14 @@ pub(super) fn settings(endpoint: NetworkEndpoint) -> (String, EndpointSettings) 
 }
 
 /// Connects a container to networks.
-pub(super) async fn connect(client: &bollard::Docker, name: &str, networks: Endpoints) -> Result<(), String> {
+pub(super) async fn connect(
+    client: &bollard::Docker,
+    name: &str,
+    networks: Endpoints,
+) -> Result<(), RunError> {
     for (network, settings) in networks {
         let request = NetworkConnectRequest { container: name.to_owned(), endpoint_config: Some(settings) };
-        client.connect_network(&network, request).await.map_err(|error| with_advice(explain(&error)))?;
+        client.connect_network(&network, request).await?;
     }
     Ok(())
 }
@@ -385,17 +379,17 @@ pub(super) async fn start_created(
     client: &bollard::Docker,
     name: &str,
     networks: Endpoints,
-) -> Result<ContainerInspectResponse, String> {
+) -> Result<ContainerInspectResponse, RunError> {
     connect(client, name, networks).await?;
     let started = async {
         client.start_container(name, None).await?;
         client.read_container(name).await
     };
-    match started.await {
+    match started.await.map_err(EngineError::from) {
         Ok(found) => Ok(found),
-        Err(error) => {
-            let problem = with_advice(explain(&error));
-            Err(ports::explain_taken(client, &problem).await.unwrap_or(problem))
+        Err(EngineError::Refused { refusal: Refusal::HostPortTaken { address, is_udp }, .. }) => {
+            Err(ports::explain_taken(client, address, is_udp).await)
         }
+        Err(error) => Err(error.into()),
     }
 }

@@ -12,8 +12,11 @@ use ipnet::IpNet;
 use mesita_api::task_labels::NetworkSettings;
 
 use super::engine_networks::{BRIDGE_NAME, remove};
+use super::network_errors::NetworkError;
 use super::network_usage::ReplacementLock;
-use crate::engine::{ReadContainers as _, all_containers, explain, if_present, is_absent, is_podman};
+use crate::engine::{
+    EngineError, ReadContainers as _, all_containers, explain, if_present, is_absent, is_podman,
+};
 
 /// The subnets in the description of a network.
 pub(super) fn subnets_of(ipam: Option<&Ipam>) -> Vec<IpNet> {
@@ -86,7 +89,7 @@ fn routes_in(table: &str) -> Vec<(String, IpNet)> {
 pub(super) async fn free_subnet(
     client: &Docker,
     labels: HashMap<String, String>,
-) -> Result<Option<Ipam>, String> {
+) -> Result<Option<Ipam>, NetworkError> {
     let name = format!("mesita-probe-{:016x}", rand::random::<u64>());
     // An internal network needs fewer rules in the firewall, and so less time.
     let request = NetworkCreateRequest {
@@ -98,13 +101,13 @@ pub(super) async fn free_subnet(
     let client = client.clone();
     // A separate task removes the network even if the launch is cancelled.
     let probing = tokio::spawn(async move {
-        client.create_network(request).await.map_err(|error| explain(&error))?;
+        client.create_network(request).await.map_err(EngineError::from)?;
         let found = client.inspect_network(&name, None).await;
         remove(&client, &name).await?;
-        let config = found.map_err(|error| explain(&error))?.ipam.and_then(|ipam| ipam.config);
+        let config = found.map_err(EngineError::from)?.ipam.and_then(|ipam| ipam.config);
         Ok(config.map(|config| Ipam { config: Some(config), ..Ipam::default() }))
     });
-    probing.await.map_err(|error| error.to_string())?
+    probing.await?
 }
 
 /// How the engine assigns the addresses of a new network. None for its usual way.
@@ -141,24 +144,22 @@ pub(super) async fn replace(
     client: &Docker,
     old: Network,
     new: NetworkCreateRequest,
-    turn: ReplacementLock,
-) -> Result<(), String> {
+    lock: ReplacementLock,
+) -> Result<(), NetworkError> {
     let client = client.clone();
     // A separate task connects the containers again even if the launch is cancelled.
     let replacing = tokio::spawn(async move {
-        let _turn = turn;
+        let _lock = lock;
         let name = new.name.clone();
         let members = members(&client, &name).await?;
         let mut outcome = vacate(&client, &name, &members).await;
         let mut subnets = subnets_of(old.ipam.as_ref());
         if outcome.is_ok() {
             let wanted = subnets_of(new.ipam.as_ref());
-            outcome = client.create_network(new).await.map(drop).map_err(|error| explain(&error));
+            outcome = client.create_network(new).await.map(drop).map_err(EngineError::from);
             match outcome {
                 Ok(()) => subnets = wanted,
-                Err(_) => {
-                    drop(client.create_network(request_of(old)).await.map_err(|error| explain(&error))?)
-                }
+                Err(_) => drop(client.create_network(request_of(old)).await.map_err(EngineError::from)?),
             }
         }
         for (container, settings) in members {
@@ -173,17 +174,17 @@ pub(super) async fn replace(
         }
         outcome
     });
-    replacing.await.map_err(|error| error.to_string())?
+    Ok(replacing.await??)
 }
 
 /// The ids of the containers in a network, with their settings there.
-async fn members(client: &Docker, network: &str) -> Result<Vec<(String, EndpointSettings)>, String> {
+async fn members(client: &Docker, network: &str) -> Result<Vec<(String, EndpointSettings)>, EngineError> {
     let ids: Vec<String> = if is_podman().await? {
         // Podman keeps a network for its stopped containers, too, but does not name them in its description.
         let listed = all_containers(client, &[("network", &[network])]).await?;
         listed.into_iter().filter_map(|container| container.id).collect()
     } else {
-        let found = client.inspect_network(network, None).await.map_err(|error| explain(&error))?;
+        let found = client.inspect_network(network, None).await.map_err(EngineError::from)?;
         found.containers.unwrap_or_default().into_keys().collect()
     };
     let mut members = Vec::new();
@@ -200,7 +201,7 @@ async fn vacate(
     client: &Docker,
     network: &str,
     members: &[(String, EndpointSettings)],
-) -> Result<(), String> {
+) -> Result<(), EngineError> {
     for (container, _) in members {
         let request = NetworkDisconnectRequest { container: container.clone(), force: Some(true) };
         // The container may just have ended. If it is still connected, the removal fails.
@@ -208,7 +209,7 @@ async fn vacate(
             tracing::debug!(problem = %explain(&error), %container, "cannot disconnect a container");
         }
     }
-    Ok(remove(client, network).await?)
+    remove(client, network).await
 }
 
 /// The settings of a container for a network with these subnets.

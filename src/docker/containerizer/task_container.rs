@@ -58,7 +58,7 @@ impl TaskContainer {
     /// # Errors
     /// The engine refuses.
     pub async fn attach(&self, request: AttachRequest<'_>) -> Result<Session, EngineError> {
-        Box::pin(main_process::attach(&self.commands, request)).await.map_err(EngineError::Request)
+        Box::pin(main_process::attach(&self.commands, request)).await
     }
 
     /// Finds a container that outlives its tasks. Its labels name only the first one, so its process identifies a later one.
@@ -66,7 +66,7 @@ impl TaskContainer {
         client: bollard::Docker,
         location: &TaskLocation,
     ) -> Result<Option<Self>, EngineError> {
-        for container in claims::list(&client, &[labels::KEPT]).await.map_err(EngineError::Request)? {
+        for container in claims::list(&client, &[labels::KEPT]).await? {
             let own = container.labels.unwrap_or_default();
             let is_of_app = labels::is_kept_for_app_of(&own, &location.task_id);
             let Some(engine_id) = container.id.filter(|_| is_of_app) else { continue };

@@ -21,13 +21,28 @@ use mesita_api::docker::is_name;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 
 use super::reap::Reaper;
-use crate::engine::{EngineError, explain, is_absent, is_conflict};
+use crate::engine::{EngineError, if_present, is_absent, is_conflict};
 
 /// Interval between attempts to remove a volume that a container uses. The task of that container may just have ended:
 /// then its agent is about to remove the container.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Number of these attempts.
 const MAX_ATTEMPTS: u32 = 25;
+
+/// Why a volume of the engine was not created or removed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum VolumeError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("{name:?} is not the name of a volume")]
+    InvalidName { name: String },
+    #[error("it was not created for a compose project")]
+    NotOfProject,
+    #[error("it may hold data")]
+    MayHoldData,
+    #[error("the volume {name} cannot be created: {error}")]
+    Creation { name: String, error: EngineError },
+}
 
 impl Reaper {
     /// Removes named volumes with their data. Returns the names of those that existed.
@@ -38,7 +53,7 @@ impl Reaper {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        remove(self.engine.client().await?, names).await.map_err(EngineError::Request)
+        remove(self.engine.client().await?, names).await
     }
 
     /// Removes volumes that were created for a compose project, except for those that a container uses: the volumes to
@@ -59,7 +74,7 @@ impl Reaper {
         let found = client.list_volumes(Some(options)).await?;
         let volumes = found.volumes.into_iter().flatten();
         let own = volumes.filter(|volume| ends_with_project(&volume.labels, project, with_named));
-        remove(client, &own.map(|volume| volume.name).collect::<Vec<_>>()).await.map_err(EngineError::Request)
+        remove(client, &own.map(|volume| volume.name).collect::<Vec<_>>()).await
     }
 }
 
@@ -73,33 +88,36 @@ fn ends_with_project(labels: &HashMap<String, String>, project: &str, with_named
 ///
 /// # Errors
 /// The volume belongs to no project, a container uses it, or the engine does not answer.
-pub(super) async fn remove_of_project(client: &bollard::Docker, name: &str) -> Result<(), String> {
+pub(super) async fn remove_of_project(client: &bollard::Docker, name: &str) -> Result<(), VolumeError> {
     // In a request to the engine, other names could mean another volume.
     if !is_name(name) {
-        return Err(format!("{name:?} is not the name of a volume"));
+        return Err(VolumeError::InvalidName { name: name.to_owned() });
     }
-    match client.inspect_volume(name).await {
-        Ok(volume) if volume.labels.contains_key(PROJECT) => remove_one(client, name).await.map(drop),
-        Ok(_) => Err("it was not created for a compose project".to_owned()),
-        Err(error) if is_absent(&error) => Ok(()),
-        Err(error) => Err(explain(&error)),
+    let Some(volume) = if_present(client.inspect_volume(name).await)? else { return Ok(()) };
+    if !volume.labels.contains_key(PROJECT) {
+        return Err(VolumeError::NotOfProject);
     }
+    remove_one(client, name).await?;
+    Ok(())
 }
 
-async fn remove(client: &bollard::Docker, names: &[String]) -> Result<Vec<String>, String> {
-    let (mut removed, mut problems) = (Vec::new(), Vec::new());
+/// Removes all volumes that can be removed. Returns the names of those that existed, or one error for all that stay.
+async fn remove(client: &bollard::Docker, names: &[String]) -> Result<Vec<String>, EngineError> {
+    let mut removed = Vec::new();
+    let mut problems = Vec::new();
     for name in names {
         match remove_one(client, name).await {
             Ok(true) => removed.push(name.clone()),
+            // The volume was gone already.
             Ok(false) => {}
             Err(problem) => problems.push(format!("the volume {name} stays: {problem}")),
         }
     }
-    if problems.is_empty() { Ok(removed) } else { Err(problems.join("; ")) }
+    if problems.is_empty() { Ok(removed) } else { Err(EngineError::Request(problems.join("; "))) }
 }
 
 /// Removes a volume. Returns false if it does not exist.
-async fn remove_one(client: &bollard::Docker, name: &str) -> Result<bool, String> {
+async fn remove_one(client: &bollard::Docker, name: &str) -> Result<bool, EngineError> {
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -109,7 +127,7 @@ async fn remove_one(client: &bollard::Docker, name: &str) -> Result<bool, String
             Err(error) if is_conflict(&error) && attempts < MAX_ATTEMPTS => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            Err(error) => return Err(explain(&error)),
+            Err(error) => return Err(error.into()),
         }
     }
 }

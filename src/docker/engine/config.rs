@@ -43,6 +43,17 @@ struct Proxies {
     exceptions: String,
 }
 
+/// What is wrong with a `config.json`. No text shows a value, which may be a password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error(transparent)]
+    Syntax(#[from] serde_json::Error),
+    #[error("`{key}` has the wrong type")]
+    WrongType { key: String },
+}
+
 /// Shows nothing, because logs must not contain secrets.
 impl fmt::Debug for ConfigFile {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -52,25 +63,25 @@ impl fmt::Debug for ConfigFile {
 
 impl ConfigFile {
     /// Reads the content of a file. An empty file is valid, and `null` means the same as a missing key.
-    pub(super) fn parse(text: &[u8]) -> Result<Self, String> {
+    pub(super) fn parse(text: &[u8]) -> Result<Self, ConfigError> {
         // Like Docker, this ignores what follows the first value.
         let first = serde_json::Deserializer::from_slice(text).into_iter::<Value>().next();
-        let mut value = first.transpose().map_err(|error| error.to_string())?.unwrap_or_default();
+        let mut value = first.transpose()?.unwrap_or_default();
         if value.is_null() {
             return Ok(Self::default());
         }
         remove_nulls(&mut value);
         // The text of serde's error would repeat the value, which may be a secret.
         serde_path_to_error::deserialize(value)
-            .map_err(|error| format!("`{}` has the wrong type", error.path()))
+            .map_err(|error| ConfigError::WrongType { key: error.path().to_string() })
     }
 
     /// Reads the file in a folder. A missing file counts as empty.
-    pub(super) fn read(folder: &Path) -> Result<Self, String> {
+    pub(super) fn read(folder: &Path) -> Result<Self, ConfigError> {
         match fs::read(folder.join(CONFIG_FILE)) {
             Ok(text) => Self::parse(&text),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -130,7 +141,7 @@ mod tests {
         for empty in ["", " \n", "null", "{}"] {
             assert_eq!(ConfigFile::parse(empty.as_bytes()).expect("valid").creds_store, "", "{empty:?}");
         }
-        let problem = ConfigFile::parse(br#"{"auths": {"a": "secret"}}"#).expect_err("no object");
+        let problem = ConfigFile::parse(br#"{"auths": {"a": "secret"}}"#).expect_err("no object").to_string();
         assert_eq!(problem, "`auths.a` has the wrong type");
     }
 

@@ -50,21 +50,19 @@ impl Engine {
             Ok(_) => Ok(()),
             // The transport has explained it.
             Err(Error::IOError { err }) => Err(EngineError::Unreachable(err.to_string())),
-            Err(error) => {
-                Err(EngineError::Unreachable(transport()?.absent(&std::io::Error::other(explain(&error)))))
-            }
+            Err(error) => Err(transport()?.absent(&std::io::Error::other(explain(&error))).into()),
         }
     }
 }
 
 fn transport() -> Result<Arc<Transport>, EngineError> {
-    Transport::of_process().map_err(EngineError::Unreachable)
+    Transport::of_process().map_err(EngineError::from)
 }
 
 async fn connect() -> Result<bollard::Docker, EngineError> {
     let transport = transport()?;
-    Box::pin(transport.negotiate()).await.map_err(EngineError::Unreachable)?;
-    transport.client().map_err(EngineError::Unreachable)
+    Box::pin(transport.negotiate()).await?;
+    transport.client().map_err(EngineError::from)
 }
 
 /// The address of the engine that this process uses, such as `unix:///var/run/docker.sock`, `tcp://host:2376` or
@@ -98,7 +96,7 @@ pub fn add_proxies(environment: &mut Vec<String>) {
 /// # Errors
 /// The engine does not answer.
 pub async fn is_podman() -> Result<bool, EngineError> {
-    Ok(transport()?.agreement().await.map_err(EngineError::Unreachable)?.is_podman)
+    Ok(transport()?.agreement().await?.is_podman)
 }
 
 /// Whether the engine's own Dockerfile frontend knows named contexts and limits for steps, as that of Docker 23 does.
@@ -106,7 +104,7 @@ pub async fn is_podman() -> Result<bool, EngineError> {
 /// # Errors
 /// The engine does not answer.
 pub async fn has_named_contexts() -> Result<bool, EngineError> {
-    let newest = transport()?.agreement().await.map_err(EngineError::Unreachable)?.newest;
+    let newest = transport()?.agreement().await?.newest;
     Ok(newest >= super::version::ApiVersion(1, 42))
 }
 
@@ -125,7 +123,7 @@ pub async fn find_image(client: &bollard::Docker, name: &str) -> Result<Option<I
 pub async fn sets_mac_addresses(client: &bollard::Docker) -> Result<bool, EngineError> {
     // The answer reveals an engine that was upgraded since the last request.
     client.ping().await?;
-    Ok(transport()?.agreement().await.map_err(EngineError::Unreachable)?.version >= MAC_ADDRESS_VERSION)
+    Ok(transport()?.agreement().await?.version >= MAC_ADDRESS_VERSION)
 }
 
 /// Whether the engine can mount a folder of a volume. Older engines silently mount all of the volume.
@@ -133,7 +131,7 @@ pub async fn sets_mac_addresses(client: &bollard::Docker) -> Result<bool, Engine
 /// # Errors
 /// The engine does not answer.
 pub async fn mounts_subpaths() -> Result<bool, EngineError> {
-    Ok(transport()?.agreement().await.map_err(EngineError::Unreachable)?.version >= SUBPATH_VERSION)
+    Ok(transport()?.agreement().await?.version >= SUBPATH_VERSION)
 }
 
 /// The engine's error message, in one line.

@@ -46,6 +46,17 @@ pub enum Credentials {
     IdentityToken(String),
 }
 
+/// A login that does not have the expected form.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MalformedLogin {
+    #[error("the login for the registry does not have the form of Docker's config.json")]
+    OfTask,
+    #[error("`auth` of {wanted} is not `user:password` in Base64")]
+    Auth { wanted: String },
+    #[error("its answer is not that of a credential helper")]
+    HelperAnswer,
+}
+
 /// Names only the kind, because logs must not contain secrets.
 impl fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -117,9 +128,8 @@ impl RegistryLogins {
     ///
     /// # Errors
     /// `config` has another form. The text does not repeat it.
-    pub(crate) fn after(self, config: &[u8]) -> Result<Self, String> {
-        let config = ConfigFile::parse(config)
-            .map_err(|_| "the login for the registry does not have the form of Docker's config.json")?;
+    pub(crate) fn after(self, config: &[u8]) -> Result<Self, MalformedLogin> {
+        let config = ConfigFile::parse(config).map_err(|_| MalformedLogin::OfTask)?;
         Ok(Self { first: Some(Arc::new(config)), ..self })
     }
 
@@ -131,17 +141,17 @@ impl RegistryLogins {
     pub async fn find(&self, registry: &str) -> Result<Option<Credentials>, LoginError> {
         let given = self.first.as_ref().map(|first| first.stored(key(registry)));
         let of_task = |problem: String| LoginError::Configuration { file: "of the task".into(), problem };
-        if let Some(credentials) = given.transpose().map_err(of_task)?.flatten() {
+        if let Some(credentials) = given.transpose().map_err(|error| of_task(error.to_string()))?.flatten() {
             return Ok(Some(credentials));
         }
         let Some(folder) = &self.folder else { return Ok(None) };
         let unreadable =
             |problem: String| LoginError::Configuration { file: folder.join(CONFIG_FILE), problem };
-        let config = ConfigFile::read(folder).map_err(unreadable)?;
+        let config = ConfigFile::read(folder).map_err(|error| unreadable(error.to_string()))?;
         let key = key(registry);
         match config.helper(key) {
             Some(helper) => ask_helper(&format!("docker-credential-{helper}"), key).await,
-            None => config.stored(key).map_err(unreadable),
+            None => config.stored(key).map_err(|error| unreadable(error.to_string())),
         }
     }
 
@@ -173,7 +183,7 @@ impl ConfigFile {
     }
 
     /// The credentials that the file itself has for a registry.
-    fn stored(&self, wanted: &str) -> Result<Option<Credentials>, String> {
+    fn stored(&self, wanted: &str) -> Result<Option<Credentials>, MalformedLogin> {
         // Old versions of Docker wrote addresses such as `https://registry.example.com/v1/`.
         let old = || self.auths.iter().find(|(address, _)| key(address) == wanted).map(|(_, login)| login);
         let Some(login) = self.auths.get(wanted).or_else(old) else { return Ok(None) };
@@ -190,7 +200,7 @@ impl ConfigFile {
                 Ok(Some(Credentials::Password { username, password }))
             }
             Err(CredentialRetrievalError::NoCredentialConfigured) => Ok(None),
-            Err(_) => Err(format!("`auth` of {wanted} is not `user:password` in Base64")),
+            Err(_) => Err(MalformedLogin::Auth { wanted: wanted.to_owned() }),
         }
     }
 }
@@ -228,21 +238,20 @@ async fn ask_helper(program: &str, key: &str) -> Result<Option<Credentials>, Log
     };
     let said = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
-        return read_answer(&said).map_err(failed);
+        return read_answer(&said).map_err(|error| failed(error.to_string()));
     }
     if said.contains(NOT_FOUND) { Ok(None) } else { Err(failed(said.trim().to_owned())) }
 }
 
 /// Reads the answer of a credential helper.
-fn read_answer(text: &str) -> Result<Option<Credentials>, String> {
+fn read_answer(text: &str) -> Result<Option<Credentials>, MalformedLogin> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Answer {
         username: String,
         secret: String,
     }
-    let answer: Answer =
-        serde_json::from_str(text).map_err(|_| "its answer is not that of a credential helper".to_owned())?;
+    let answer: Answer = serde_json::from_str(text).map_err(|_| MalformedLogin::HelperAnswer)?;
     Ok(match (answer.username, answer.secret) {
         (_, secret) if secret.is_empty() => None,
         (username, secret) if username == TOKEN_USER => Some(Credentials::IdentityToken(secret)),
@@ -300,7 +309,11 @@ mod tests {
         assert_eq!(logins.find("a.example.com").await, Ok(password("task", "x")));
         assert_eq!(logins.find("b.example.com").await, Ok(password("me", "x")));
         assert!(!format!("{logins:?}").contains("auths"), "secrets do not get into logs");
-        assert!(RegistryLogins::of_user().after(b"secret").is_err_and(|error| !error.contains("secret")));
+        assert!(
+            RegistryLogins::of_user()
+                .after(b"secret")
+                .is_err_and(|error| !error.to_string().contains("secret"))
+        );
     }
 
     #[test]

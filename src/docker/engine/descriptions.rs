@@ -11,7 +11,7 @@ use mesita_api::interfaces::archives::{DescribeImageRequest, ImageDescription, P
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::{Engine, RegistryLogins, find_image_for, pull_for};
+use super::{Engine, PullError, RegistryLogins, find_image_for, pull_for};
 
 /// Maximum time for which one request waits for a pull. Clients give up on a request that takes much longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,9 +22,9 @@ const MAX_PULLS: usize = 8;
 /// must get a new pull.
 const RESULT_LIFETIME: Duration = Duration::from_secs(5);
 
-type Pulling = BoxFuture<'static, Result<(), String>>;
+type Pulling = BoxFuture<'static, Result<(), PullError>>;
 /// A pull that several requests can wait for. It returns its result and the time of its end.
-type SharedPull = Shared<BoxFuture<'static, (Result<(), String>, Instant)>>;
+type SharedPull = Shared<BoxFuture<'static, (Result<(), PullError>, Instant)>>;
 
 /// The pulls that clients wait for.
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl ImageDescriptions {
             let Some(pulled) = self.wait_for_pull(&request, pulling, ANSWER_TIMEOUT).await else {
                 return Ok(ImageDescription::Pulling);
             };
-            pulled.map_err(ApiError::NotFound)?;
+            pulled.map_err(|error| ApiError::NotFound(error.with_remedy()))?;
         }
         let missing = || ApiError::NotFound(format!("its engine has no image {}", request.name));
         Ok(ImageDescription::Present {
@@ -63,7 +63,7 @@ impl ImageDescriptions {
         request: &DescribeImageRequest,
         pulling: Pulling,
         timeout: Duration,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), PullError>> {
         let Some(pull) = self.begin(request, pulling, Instant::now()).await else {
             tokio::time::sleep(timeout).await;
             return None;
@@ -96,10 +96,9 @@ impl ImageDescriptions {
     }
 }
 
-async fn pull(client: bollard::Docker, request: DescribeImageRequest) -> Result<(), String> {
+async fn pull(client: bollard::Docker, request: DescribeImageRequest) -> Result<(), PullError> {
     let logins = RegistryLogins::of_user();
-    let pulled = pull_for(&client, &request.name, request.platform.as_deref(), &logins, |_| {}).await;
-    pulled.map_err(|error| format!("{error}. {}", error.remedy))
+    pull_for(&client, &request.name, request.platform.as_deref(), &logins, |_| {}).await
 }
 
 /// What a service inherits from its image, and the id. The variables of an image may have passwords.
@@ -125,14 +124,14 @@ mod tests {
     }
 
     /// Sends a request. If that begins a pull, the pull succeeds at once.
-    async fn ask(all: &ImageDescriptions, image: usize) -> Option<Result<(), String>> {
+    async fn ask(all: &ImageDescriptions, image: usize) -> Option<Result<(), PullError>> {
         all.wait_for_pull(&request(image), quick_pull(), Duration::ZERO).await
     }
 
     /// Begins a pull that outlasts its request. The returned future makes it fail, and waits for its end.
     async fn begin_slow_pull(all: &ImageDescriptions, image: usize) -> BoxFuture<'static, ()> {
         let (end, ended) = oneshot::channel::<()>();
-        let pulling = ended.map(|_| Err("refused".to_owned())).boxed();
+        let pulling = ended.map(|_| Err(PullError::new("image", "refused"))).boxed();
         assert_eq!(all.wait_for_pull(&request(image), pulling, Duration::ZERO).await, None);
         let pull = all.pulls.lock().await[&request(image)].clone();
         Box::pin(async move {
@@ -154,7 +153,7 @@ mod tests {
         let all = ImageDescriptions::default();
         let end = begin_slow_pull(&all, 0).await;
         end.await;
-        assert_eq!(ask(&all, 0).await, Some(Err("refused".to_owned())));
+        assert_eq!(ask(&all, 0).await, Some(Err(PullError::new("image", "refused"))));
         assert_eq!(ask(&all, 0).await, Some(Ok(())));
     }
 
@@ -175,6 +174,6 @@ mod tests {
         assert_eq!(ask(&all, MAX_PULLS).await, None);
         ends.remove(0).await;
         assert_eq!(ask(&all, MAX_PULLS).await, Some(Ok(())));
-        assert_eq!(ask(&all, 0).await, Some(Err("refused".to_owned())));
+        assert_eq!(ask(&all, 0).await, Some(Err(PullError::new("image", "refused"))));
     }
 }

@@ -75,5 +75,9 @@ impl Service<Uri> for Dialer {
 
 /// The innermost reason of an error. The outer ones only name the layers of the HTTP client.
 pub(super) fn cause(error: &(dyn std::error::Error + 'static)) -> io::Error {
-    io::Error::other(root_cause(error).to_string())
+    let cause = root_cause(error);
+    match cause.downcast_ref::<io::Error>() {
+        Some(system) => io::Error::new(system.kind(), system.to_string()),
+        None => io::Error::other(cause.to_string()),
+    }
 }

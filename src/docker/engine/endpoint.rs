@@ -65,6 +65,34 @@ pub(super) enum Trust {
     Any,
 }
 
+/// Why the settings of Docker lead to no engine.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum EndpointError {
+    #[error(
+        "the Docker context {context:?} {problem}. Choose another one with `docker context use` or DOCKER_CONTEXT"
+    )]
+    Context { context: String, problem: AddressError },
+    #[error("DOCKER_HOST {problem}")]
+    Host { problem: AddressError },
+}
+
+/// What is wrong with a context or with `DOCKER_HOST`. Each text continues the name of that setting.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum AddressError {
+    #[error("does not exist")]
+    MissingContext,
+    #[error("cannot be read: {file}: {error}")]
+    UnreadableContext { file: PathBuf, error: String },
+    #[error("names no engine")]
+    NoEngine,
+    #[error("is no address such as tcp://HOST:PORT or unix:///PATH")]
+    InvalidTcp,
+    #[error("is no address such as ssh://USER@HOST:PORT, without a password")]
+    InvalidSsh,
+    #[error("begins with {scheme}://, but must begin with unix://, tcp:// or ssh://")]
+    UnknownScheme { scheme: String },
+}
+
 impl Endpoint {
     /// Finds the engine. `variable` reads the environment, and `folder` has the configuration of Docker.
     ///
@@ -73,16 +101,15 @@ impl Endpoint {
     pub(super) fn find(
         variable: &dyn Fn(&str) -> Option<String>,
         folder: Option<&Path>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, EndpointError> {
         let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
         let host = variable("DOCKER_HOST");
         if host.is_none() {
             let context = variable("DOCKER_CONTEXT");
             let context = context.unwrap_or_else(|| ConfigFile::read_or_warn(folder).current_context);
             if !context.is_empty() && context != DEFAULT_CONTEXT {
-                return Self::of_context(&context, folder).map_err(|problem| {
-                    format!("the Docker context {context:?} {problem}. Choose another one with `docker context use` or DOCKER_CONTEXT")
-                });
+                return Self::of_context(&context, folder)
+                    .map_err(|problem| EndpointError::Context { context: context.clone(), problem });
             }
         }
         let trust = variable("DOCKER_TLS_VERIFY").map(|_| Trust::Authority);
@@ -90,23 +117,28 @@ impl Endpoint {
             let named = variable("DOCKER_CERT_PATH").map(PathBuf::from);
             TlsFiles { folder: named.or_else(|| folder.map(Path::to_owned)).unwrap_or_default(), trust }
         });
-        Self::parse(&host.unwrap_or_default(), tls).map_err(|problem| format!("DOCKER_HOST {problem}"))
+        Self::parse(&host.unwrap_or_default(), tls).map_err(|problem| EndpointError::Host { problem })
     }
 
     /// Reads a context from the files of `docker context create`.
-    fn of_context(name: &str, folder: Option<&Path>) -> Result<Self, String> {
-        let missing = || "does not exist".to_owned();
-        let contexts = folder.ok_or_else(missing)?.join("contexts");
+    fn of_context(name: &str, folder: Option<&Path>) -> Result<Self, AddressError> {
+        let contexts = folder.ok_or(AddressError::MissingContext)?.join("contexts");
         let id = context_id(name);
         let file = contexts.join("meta").join(&id).join("meta.json");
-        let unreadable =
-            |error: &dyn std::fmt::Display| format!("cannot be read: {}: {error}", file.display());
+        let unreadable = |error: &dyn std::fmt::Display| AddressError::UnreadableContext {
+            file: file.clone(),
+            error: error.to_string(),
+        };
         let text = fs::read(&file).map_err(|error| {
-            if error.kind() == io::ErrorKind::NotFound { missing() } else { unreadable(&error) }
+            if error.kind() == io::ErrorKind::NotFound {
+                AddressError::MissingContext
+            } else {
+                unreadable(&error)
+            }
         })?;
         let description: Value = serde_json::from_slice(&text).map_err(|error| unreadable(&error))?;
         let engine = &description["Endpoints"]["docker"];
-        let host = engine["Host"].as_str().ok_or("names no engine")?;
+        let host = engine["Host"].as_str().ok_or(AddressError::NoEngine)?;
         let folder = contexts.join("tls").join(&id).join("docker");
         let trust = if engine["SkipTLSVerify"] == true {
             Some(Trust::Any)
@@ -120,7 +152,7 @@ impl Endpoint {
     }
 
     /// Reads an address. The error does not repeat it, because it may contain a password.
-    fn parse(text: &str, tls: Option<TlsFiles>) -> Result<Self, String> {
+    fn parse(text: &str, tls: Option<TlsFiles>) -> Result<Self, AddressError> {
         let text = text.trim();
         let usual_scheme = if text.is_empty() && tls.is_none() { "unix" } else { "tcp" };
         let (address, route) = match text.split_once("://").unwrap_or((usual_scheme, text)) {
@@ -128,16 +160,13 @@ impl Endpoint {
                 let path = if path.is_empty() { DEFAULT_SOCKET } else { path };
                 (format!("unix://{path}"), Route::Socket(path.into()))
             }
-            ("tcp", rest) => tcp(rest, tls).ok_or("is no address such as tcp://HOST:PORT or unix:///PATH")?,
+            ("tcp", rest) => tcp(rest, tls).ok_or(AddressError::InvalidTcp)?,
             ("ssh", _) => {
-                let arguments =
-                    ssh(text).ok_or("is no address such as ssh://USER@HOST:PORT, without a password")?;
+                let arguments = ssh(text).ok_or(AddressError::InvalidSsh)?;
                 (text.to_owned(), Route::Ssh(arguments))
             }
             (scheme, _) => {
-                return Err(format!(
-                    "begins with {scheme}://, but must begin with unix://, tcp:// or ssh://"
-                ));
+                return Err(AddressError::UnknownScheme { scheme: scheme.to_owned() });
             }
         };
         Ok(Self { address, context: None, route })
@@ -206,7 +235,7 @@ mod tests {
 
     use super::*;
 
-    fn find(variables: &[(&str, &str)], folder: &Path) -> Result<Endpoint, String> {
+    fn find(variables: &[(&str, &str)], folder: &Path) -> Result<Endpoint, EndpointError> {
         let variable = |wanted: &str| {
             variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| (*value).to_owned())
         };
@@ -250,7 +279,7 @@ mod tests {
             "ssh://me:secret@far",
             "ssh://",
         ] {
-            assert!(address(wrong).is_err_and(|problem| !problem.contains("secret")), "{wrong}");
+            assert!(address(wrong).is_err_and(|problem| !problem.to_string().contains("secret")), "{wrong}");
         }
     }
 
@@ -281,7 +310,7 @@ mod tests {
         ] {
             assert_eq!(address(variables).as_deref(), Ok(wanted), "{variables:?}");
         }
-        let problem = address(&[("DOCKER_CONTEXT", "gone")]).expect_err("no such context");
+        let problem = address(&[("DOCKER_CONTEXT", "gone")]).expect_err("no such context").to_string();
         assert!(
             problem.contains("\"gone\" does not exist") && problem.contains("docker context use"),
             "{problem}"

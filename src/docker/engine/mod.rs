@@ -7,7 +7,8 @@
 //! 3. `transport::Transport` puts that version into the path of the request, and `dial::Dialer` opens a connection:
 //!    through a socket, over TCP, or through `ssh`. [`RawConnection`] takes the same way for the few requests that the
 //!    client library does not support.
-//! 4. [`explain`] turns the engine's errors into one line.
+//! 4. [`explain`] turns the engine's errors into one line. An [`EngineError`] has that line, and the [`Refusal`] that
+//!    `messages` recognises in it.
 //!
 //! [`pull()`] gets an image from its registry, with the credentials that [`RegistryLogins`] finds in the configuration of
 //! Docker.
@@ -22,6 +23,7 @@ mod error;
 mod events;
 mod existing;
 mod inspection;
+mod messages;
 mod origin;
 mod own_container;
 pub mod owners;
@@ -51,6 +53,8 @@ pub use events::{PastEvent, past_events, time_parameter};
 pub(crate) use existing::{all_containers, if_applicable, if_present};
 pub use existing::{has_network, has_volume};
 pub use inspection::ReadContainers;
+pub use messages::Refusal;
+pub(crate) use messages::start_error;
 pub use origin::{ImageOrigin, digest_in_registry, origin_of};
 pub use own_container::{OwnContainer, is_current_run};
 pub use platform::{find_image_for, platform_of};

@@ -8,8 +8,9 @@ use std::time::Duration;
 use mesita_api::docker::{registry, repository, with_tag};
 
 use super::EngineError;
-use super::connection::{explain, find_image, is_podman};
+use super::connection::{find_image, is_podman};
 use super::credentials::RegistryLogins;
+use super::messages::is_unknown_to_registry;
 use super::pull::{credentials_for, pull};
 use super::whole_images::is_same_repository;
 
@@ -57,7 +58,7 @@ pub async fn origin_of(
     };
     Ok(match tokio::time::timeout(REGISTRY_TIMEOUT, Box::pin(asking)).await {
         Ok(Ok(())) => ImageOrigin::Registry,
-        Ok(Err(problem)) => origin_after(problem),
+        Ok(Err(problem)) => origin_after(problem.to_string()),
         Err(_) => ImageOrigin::Unknown(format!("no answer within {} s", REGISTRY_TIMEOUT.as_secs())),
     })
 }
@@ -82,13 +83,13 @@ async fn ask_docker(
     image: &str,
     digests: &[&str],
     logins: &RegistryLogins,
-) -> Result<(), String> {
+) -> Result<(), EngineError> {
     let (credentials, _) = credentials_for(registry(image), logins).await;
     let current = client.inspect_registry_image(&with_tag(image), credentials.clone()).await;
-    let current = current.map_err(|error| explain(&error))?.descriptor.digest;
+    let current = current?.descriptor.digest;
     for digest in digests.iter().filter(|digest| current.as_deref() != Some(digest)) {
         let name = format!("{}@{digest}", repository(image));
-        client.inspect_registry_image(&name, credentials.clone()).await.map_err(|error| explain(&error))?;
+        client.inspect_registry_image(&name, credentials.clone()).await?;
     }
     Ok(())
 }
@@ -99,7 +100,7 @@ async fn ask_podman(
     image: &str,
     digests: &[&str],
     logins: &RegistryLogins,
-) -> Result<(), String> {
+) -> Result<(), EngineError> {
     let mut problem = String::new();
     for digest in digests {
         match pull(client, &format!("{}@{digest}", repository(image)), logins, |_| {}).await {
@@ -107,14 +108,12 @@ async fn ask_podman(
             Err(error) => problem = error.problem,
         }
     }
-    Err(problem)
+    Err(EngineError::Request(problem))
 }
 
 /// What follows from a failed question. Docker Hub answers alike for a private image and for one that does not exist.
 fn origin_after(problem: String) -> ImageOrigin {
-    let is_missing =
-        ["manifest unknown", "name unknown"].iter().any(|text| problem.to_lowercase().contains(text));
-    if is_missing { ImageOrigin::Local } else { ImageOrigin::Unknown(problem) }
+    if is_unknown_to_registry(&problem) { ImageOrigin::Local } else { ImageOrigin::Unknown(problem) }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use mesita_api::docker::{DOCKER_HUB, registry, with_tag};
 
 use super::connection::{explain, find_image, is_absent, is_podman};
 use super::credentials::{LoginError, RegistryLogins};
+use super::messages::RegistryRefusal;
 
 /// How long the engine may report no progress.
 const PULL_SILENCE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -88,29 +89,45 @@ impl PullError {
     #[must_use]
     pub fn new(image: &str, problem: impl Into<String>) -> Self {
         let problem = problem.into();
-        let remedy = remedy(image, &problem.to_lowercase());
+        let remedy = remedy(image, RegistryRefusal::of(&problem));
         Self { image: image.to_owned(), problem, remedy }
+    }
+
+    /// Adds why the pull had no credentials. The remedy stays that of the registry's answer.
+    fn with_login_problem(mut self, cause: Option<LoginError>) -> Self {
+        if let Some(cause) = cause {
+            self.problem += &format!(" (without credentials, because {cause})");
+        }
+        self
+    }
+
+    /// The text of the error, followed by the remedy.
+    pub(crate) fn with_remedy(&self) -> String {
+        format!("{self}. {}", self.remedy)
     }
 }
 
-/// Chooses what the user can do. `problem` is in lower case.
-fn remedy(image: &str, problem: &str) -> String {
-    let says = |texts: &[&str]| texts.iter().any(|text| problem.contains(text));
+/// What a user can do about a failed pull.
+fn remedy(image: &str, refusal: Option<RegistryRefusal>) -> String {
     let registry = registry(image);
     // `docker login` without an argument is for Docker Hub.
     let login =
         if registry == DOCKER_HUB { "docker login".to_owned() } else { format!("docker login {registry}") };
-    if says(&["toomanyrequests", "rate limit"]) {
-        format!("Wait, or log in with `{login}` for a higher limit")
-    } else if says(&["no matching manifest", "does not match the specified platform", "no image found in"]) {
-        "Choose a tag that exists for this kind of processor, or set the `platform` of the service to one that the image has".to_owned()
-    } else if says(&["denied", "unauthorized", "authentication required", "no basic auth"]) {
-        format!("Check its name. If it is private, log in with `{login}`")
-    } else if says(&["manifest unknown", "not found"]) {
-        "Check its name and tag".to_owned()
-    } else {
-        "Check its name and the network, or bring it to this machine with docker load or docker import"
-            .to_owned()
+    match refusal {
+        Some(RegistryRefusal::RateLimit) => {
+            format!("Wait, or log in with `{login}` for a higher limit")
+        }
+        Some(RegistryRefusal::OtherPlatform) => "Choose a tag that exists for this kind of processor, \
+             or set the `platform` of the service to one that the image has"
+            .to_owned(),
+        Some(RegistryRefusal::AccessDenied) => {
+            format!("Check its name. If it is private, log in with `{login}`")
+        }
+        Some(RegistryRefusal::NotFound) => "Check its name and tag".to_owned(),
+        None => {
+            "Check its name and the network, or bring it to this machine with docker load or docker import"
+                .to_owned()
+        }
     }
 }
 
@@ -194,13 +211,7 @@ pub async fn pull_for(
             }
         }
     };
-    Err(PullError::new(
-        image,
-        match login_problem {
-            Some(error) => format!("{problem} (without credentials, because {error})"),
-            None => problem,
-        },
-    ))
+    Err(PullError::new(image, problem).with_login_problem(login_problem))
 }
 
 #[cfg(test)]
@@ -254,5 +265,14 @@ mod tests {
             let error = PullError::new(image, problem);
             assert!(error.remedy.contains(wanted), "{error}: {}", error.remedy);
         }
+    }
+
+    #[test]
+    fn the_text_of_a_failed_login_does_not_choose_the_remedy() {
+        let login =
+            LoginError::Configuration { file: "config.json".into(), problem: "Permission denied".to_owned() };
+        let error = PullError::new("web", "connection refused").with_login_problem(Some(login));
+        assert!(error.problem.ends_with("cannot be read: Permission denied)"), "{error}");
+        assert!(error.remedy.contains("the network"), "{}", error.remedy);
     }
 }

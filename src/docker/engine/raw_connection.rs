@@ -30,14 +30,10 @@ impl RawConnection {
     /// # Errors
     /// No engine answers. The text names its address.
     pub async fn open() -> Result<Self, EngineError> {
-        let transport = Transport::of_process().map_err(EngineError::Unreachable)?;
-        let prefix = transport.prefix(transport.agreement().await.map_err(EngineError::Unreachable)?);
+        let transport = Transport::of_process()?;
+        let prefix = transport.prefix(transport.agreement().await?);
         let http = Box::pin(transport.dialer.open()).await;
-        Ok(Self {
-            http: http.map_err(|error| EngineError::Unreachable(transport.absent(&error)))?,
-            transport,
-            prefix,
-        })
+        Ok(Self { http: http.map_err(|error| transport.absent(&error))?, transport, prefix })
     }
 
     /// Sends a GET request. `path` also has the parameters of the query.

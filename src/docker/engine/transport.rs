@@ -18,8 +18,8 @@ use mesita_crypto::http_connection::{Body, HttpConnection};
 
 use super::config::folder_of_user;
 use super::dial::{Dialer, cause};
-use super::endpoint::{Endpoint, Route};
-use super::version::{Agreement, ApiVersion, OLDEST_TESTED, answer_from_ping};
+use super::endpoint::{Endpoint, EndpointError, Route};
+use super::version::{Agreement, ApiVersion, OLDEST_TESTED, VersionError, answer_from_ping};
 
 /// How long the engine may take to begin its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -43,12 +43,27 @@ pub(super) struct Transport {
     agreement: Mutex<Option<Agreement>>,
 }
 
+/// Why this process has no connection to an engine.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectError {
+    #[error(transparent)]
+    Endpoint(#[from] EndpointError),
+    #[error(transparent)]
+    Version(#[from] VersionError),
+    #[error(transparent)]
+    Client(Box<bollard::errors::Error>),
+    #[error("the Docker engine is only for root and the group `docker`: {place}: {reason}")]
+    PermissionDenied { place: String, reason: String },
+    #[error("no Docker engine answers at {place}: {}. {remedy}", .reason.trim_end_matches('.'))]
+    NoAnswer { place: String, reason: String, remedy: &'static str },
+}
+
 impl Transport {
     /// The way to the engine that the environment of this process names.
     ///
     /// # Errors
     /// The address is not valid, or the context does not exist.
-    pub(super) fn of_process() -> Result<Arc<Self>, String> {
+    pub(super) fn of_process() -> Result<Arc<Self>, ConnectError> {
         static CHOSEN: OnceLock<Arc<Transport>> = OnceLock::new();
         if let Some(chosen) = CHOSEN.get() {
             return Ok(Arc::clone(chosen));
@@ -68,7 +83,7 @@ impl Transport {
     ///
     /// # Errors
     /// No engine answers, or it has no suitable version. The text says what to do.
-    pub(super) async fn negotiate(&self) -> Result<Agreement, String> {
+    pub(super) async fn negotiate(&self) -> Result<Agreement, ConnectError> {
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_version()).await;
         let answer = answer.unwrap_or_else(|_| Err(io::Error::other("it did not answer in time")));
         let answer = answer.map_err(|error| self.absent(&error))?;
@@ -80,7 +95,7 @@ impl Transport {
     }
 
     /// The same, but asks only if the answer is not known.
-    pub(super) async fn agreement(&self) -> Result<Agreement, String> {
+    pub(super) async fn agreement(&self) -> Result<Agreement, ConnectError> {
         let known = *self.known();
         match known {
             Some(agreement) => Ok(agreement),
@@ -126,21 +141,20 @@ impl Transport {
     }
 
     /// The error for an engine that does not answer.
-    pub(super) fn absent(&self, reason: &io::Error) -> String {
+    pub(super) fn absent(&self, reason: &io::Error) -> ConnectError {
+        let is_denied = reason.kind() == io::ErrorKind::PermissionDenied;
         let place = self.endpoint.describe();
         let reason = reason.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         let remedy = match self.endpoint.route {
-            Route::Socket(_) if reason.contains("Permission denied") => {
-                return format!(
-                    "the Docker engine is only for root and the group `docker`: {place}: {reason}"
-                );
+            Route::Socket(_) if is_denied => {
+                return ConnectError::PermissionDenied { place, reason };
             }
             Route::Socket(_) if self.endpoint.context.is_none() => {
                 "Start one (systemctl start docker), or name one in DOCKER_HOST"
             }
             _ => "Check that `docker version` reaches it, or name another one in DOCKER_HOST",
         };
-        format!("no Docker engine answers at {place}: {}. {remedy}", reason.trim_end_matches('.'))
+        ConnectError::NoAnswer { place, reason, remedy }
     }
 
     /// The value of the header `Host`.
@@ -164,7 +178,7 @@ impl Transport {
     }
 
     /// A client of the library that sends its requests this way. The library itself would send no version.
-    pub(super) fn client(self: Arc<Self>) -> Result<bollard::Docker, String> {
+    pub(super) fn client(self: Arc<Self>) -> Result<bollard::Docker, ConnectError> {
         let is_local = matches!(self.endpoint.route, Route::Socket(_));
         let pool = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(if is_local { 0 } else { MAX_IDLE_CONNECTIONS })
@@ -180,7 +194,7 @@ impl Transport {
         };
         let (address, timeout) = (Some("http://docker"), ANSWER_TIMEOUT.as_secs());
         bollard::Docker::connect_with_custom_transport(send, address, timeout, bollard::API_DEFAULT_VERSION)
-            .map_err(|error| error.to_string())
+            .map_err(|error| ConnectError::Client(Box::new(error)))
     }
 
     /// Gives a request of the library the engine's host and the version.
@@ -283,5 +297,17 @@ mod tests {
         headers.insert(REGISTRY_AUTH, HeaderValue::from_static("fn5+Pz8/"));
         make_url_safe(&mut headers);
         assert_eq!(headers[REGISTRY_AUTH], "fn5-Pz8_");
+    }
+
+    #[test]
+    fn a_denied_socket_is_recognised_behind_the_layers_of_the_client() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("client error")]
+        struct Layer(#[source] io::Error);
+        let endpoint =
+            Endpoint { address: "unix:///s".to_owned(), context: None, route: Route::Socket("/s".into()) };
+        let denied = cause(&Layer(nix::errno::Errno::EACCES.into()));
+        let error = Transport::new(endpoint, None).absent(&denied);
+        assert!(matches!(error, ConnectError::PermissionDenied { .. }), "{error}");
     }
 }

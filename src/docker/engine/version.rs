@@ -26,6 +26,19 @@ pub(super) struct Agreement {
     pub(super) is_podman: bool,
 }
 
+/// Why there is no version of the API that both sides speak.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum VersionError {
+    #[error("the Docker engine reports no valid API version: {reported}")]
+    Invalid { reported: String },
+    #[error("the Docker engine speaks API {newest}, older than {OLDEST}; upgrade it")]
+    TooOld { newest: ApiVersion },
+    #[error(
+        "DOCKER_API_VERSION is {text:?}, but the Docker engine speaks API {oldest} to {newest}; unset the variable"
+    )]
+    Unsupported { text: String, oldest: ApiVersion, newest: ApiVersion },
+}
+
 impl ApiVersion {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (major, minor) = text.split_once('.')?;
@@ -45,22 +58,21 @@ impl Agreement {
     ///
     /// # Errors
     /// The engine is too old, or does not know the wanted version. The text says what to do.
-    pub(super) fn new(answer: &Value, wanted: Option<&str>) -> Result<Self, String> {
+    pub(super) fn new(answer: &Value, wanted: Option<&str>) -> Result<Self, VersionError> {
         let version = |key: &str| answer[key].as_str().and_then(ApiVersion::parse);
-        let newest = version("ApiVersion").ok_or_else(|| {
-            format!("the Docker engine reports no valid API version: {}", answer["ApiVersion"])
-        })?;
+        let newest = version("ApiVersion")
+            .ok_or_else(|| VersionError::Invalid { reported: answer["ApiVersion"].to_string() })?;
         if newest < OLDEST {
-            return Err(format!("the Docker engine speaks API {newest}, older than {OLDEST}; upgrade it"));
+            return Err(VersionError::TooOld { newest });
         }
         let oldest = version("MinAPIVersion").unwrap_or(OLDEST).clamp(OLDEST, newest);
         let version = match wanted {
             None => NEWEST_TESTED.clamp(oldest, newest),
             Some(text) => {
                 let wanted = ApiVersion::parse(text.trim_start_matches('v'));
-                wanted.filter(|wanted| (oldest..=newest).contains(wanted)).ok_or_else(|| {
-                    format!("DOCKER_API_VERSION is {text:?}, but the Docker engine speaks API {oldest} to {newest}; unset the variable")
-                })?
+                wanted
+                    .filter(|wanted| (oldest..=newest).contains(wanted))
+                    .ok_or_else(|| VersionError::Unsupported { text: text.to_owned(), oldest, newest })?
             }
         };
         let mut components = answer["Components"].as_array().into_iter().flatten();
@@ -89,8 +101,11 @@ mod tests {
         assert_eq!(agreed("1.44", "1.53", None).as_deref(), Ok("1.51"));
         assert_eq!(agreed("1.60", "1.70", None).as_deref(), Ok("1.60"), "the closest one that still works");
         assert_eq!(agreed("1.24", "1.51", Some("1.43")).as_deref(), Ok("1.43"));
-        assert!(agreed("1.44", "1.53", Some("1.41")).is_err_and(|problem| problem.contains("1.44 to 1.53")));
-        assert!(agreed("1.1", "1.9", None).is_err_and(|problem| problem.contains("upgrade it")));
+        assert!(
+            agreed("1.44", "1.53", Some("1.41"))
+                .is_err_and(|problem| problem.to_string().contains("1.44 to 1.53"))
+        );
+        assert!(agreed("1.1", "1.9", None).is_err_and(|problem| problem.to_string().contains("upgrade it")));
         assert!(agreed("", "one.two", None).is_err());
     }
 }

@@ -89,7 +89,7 @@ fn handle_request(request: LauncherRequest, socket: &mut UnixStream, tasks: &mut
         LauncherRequest::Launch(program) => {
             let event = match tasks.launch(&program) {
                 Ok((pid, _)) => LauncherEvent::Started { id: program.id, pid },
-                Err(problem) => LauncherEvent::Failed { id: program.id, problem },
+                Err(problem) => LauncherEvent::Failed { id: program.id, problem: problem.to_string() },
             };
             write(socket, &event)?;
         }

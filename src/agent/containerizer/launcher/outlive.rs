@@ -364,7 +364,7 @@ impl Server {
                 log_failure("recording the running tasks", self.live.add(record));
                 LauncherEvent::Started { id: id.clone(), pid }
             }
-            Err(problem) => LauncherEvent::Failed { id: id.clone(), problem },
+            Err(problem) => LauncherEvent::Failed { id: id.clone(), problem: problem.to_string() },
         };
         log_failure("recording the running tasks", self.live.remove(|task| task.id == id && task.pid == 0));
         event

@@ -51,6 +51,27 @@ const END_TIMEOUT: Duration = Duration::from_secs(60);
 /// exit code nor a signal.
 const LOST_STATUS: i32 = 0x7f;
 
+/// Why the first process of a task has not started.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SpawnError {
+    #[error(transparent)]
+    InvalidLimits(io::Error),
+    #[error("the sandbox {sandbox} cannot be opened: {error}")]
+    Sandbox { sandbox: String, error: io::Error },
+    #[error("its output cannot be kept in {sandbox}: {error}")]
+    Output { sandbox: String, error: io::Error },
+    #[error("its control group cannot be made: {error}")]
+    ControlGroup { error: io::Error },
+    #[error("the agent may not raise the limits in 'rlimit_info' that far")]
+    LimitsTooHigh,
+    #[error("the command {file:?} was not found; give its path, or set PATH in the task's environment")]
+    NotFound { file: String },
+    #[error("the command {file:?} cannot be executed by the task's user; check its mode and owner")]
+    NotExecutable { file: String },
+    #[error("the command {file:?} cannot be started: {error}")]
+    Exec { file: String, error: io::Error },
+}
+
 /// Finds every process whose environment names one of these sandboxes.
 pub(super) fn find_by_sandbox(sandboxes: &BTreeSet<String>) -> Vec<i32> {
     if sandboxes.is_empty() {
@@ -172,22 +193,22 @@ impl Tasks {
     }
 
     /// Starts a task. Returns the id and the start time of its first process.
-    pub(super) fn launch(&mut self, program: &Program) -> Result<(u32, u64), String> {
+    pub(super) fn launch(&mut self, program: &Program) -> Result<(u32, u64), SpawnError> {
         let mut command = Command::new(&program.file);
         if let Some((first, rest)) = program.argv.split_first() {
             command.arg0(first).args(rest);
         }
-        child::limit_resources(&mut command, &program.rlimits).map_err(|error| error.to_string())?;
+        child::limit_resources(&mut command, &program.rlimits).map_err(SpawnError::InvalidLimits)?;
         command.env_clear().envs(program.environment.iter().map(|(name, value)| (name, value)));
         let directory = OpenSandbox::open(Path::new(&program.sandbox))
-            .map_err(|error| format!("the sandbox {} cannot be opened: {error}", program.sandbox))?;
+            .map_err(|error| SpawnError::Sandbox { sandbox: program.sandbox.clone(), error })?;
         command.current_dir(directory.path());
         let account = program.account.map(|(uid, gid)| Account { uid, gid });
         let account = account.filter(|account| *account != users::own());
         let (copied, terminal) = self
             .connect_streams(&mut command, program, account)
-            .map_err(|error| format!("its output cannot be kept in {}: {error}", program.sandbox))?;
-        let no_group = |error| format!("its control group cannot be made: {error}");
+            .map_err(|error| SpawnError::Output { sandbox: program.sandbox.clone(), error })?;
+        let no_group = |error| SpawnError::ControlGroup { error };
         let group = self.groups.add(&program.id, &program.limits).map_err(no_group)?;
         let entrances =
             group.as_ref().map_or_else(|| Ok(Vec::new()), TaskGroup::entrances).map_err(no_group)?;
@@ -198,10 +219,8 @@ impl Tasks {
             group.as_ref().map(TaskGroup::end);
         }
         let child = spawned.map_err(|error| match error.raw_os_error() {
-            Some(nix::libc::EPERM) if !program.rlimits.is_empty() => {
-                "the agent may not raise the limits in 'rlimit_info' that far".to_owned()
-            }
-            _ => explain(program, &error),
+            Some(nix::libc::EPERM) if !program.rlimits.is_empty() => SpawnError::LimitsTooHigh,
+            _ => explain(program, error),
         })?;
         let pid = child.id();
         let first = i32::try_from(pid).unwrap_or(0);
@@ -422,18 +441,12 @@ fn kill_all_children() {
 }
 
 /// Explains to the user why a program did not start.
-fn explain(program: &Program, error: &io::Error) -> String {
-    let file = &program.file;
+fn explain(program: &Program, error: io::Error) -> SpawnError {
+    let file = program.file.clone();
     match error.kind() {
-        io::ErrorKind::NotFound => {
-            format!(
-                "the command {file:?} was not found; give its path, or set PATH in the task's environment"
-            )
-        }
-        io::ErrorKind::PermissionDenied => {
-            format!("the command {file:?} cannot be executed by the task's user; check its mode and owner")
-        }
-        _ => format!("the command {file:?} cannot be started: {error}"),
+        io::ErrorKind::NotFound => SpawnError::NotFound { file },
+        io::ErrorKind::PermissionDenied => SpawnError::NotExecutable { file },
+        _ => SpawnError::Exec { file, error },
     }
 }
 

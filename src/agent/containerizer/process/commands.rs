@@ -39,7 +39,7 @@ const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 const TASK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The exit code of a command, or why it is unknown. `None` while the command runs.
-type ExitCode = Option<Result<u8, String>>;
+type ExitCode = Option<Result<u8, ContainerError>>;
 
 /// Starts commands beside the processes of a task.
 pub(super) struct TaskCommands {
@@ -230,7 +230,8 @@ impl LocalCommand {
                     child.wait().await
                 }
             };
-            let code = ended.map(ended::exit_code).map_err(|error| error.to_string());
+            let code =
+                ended.map(ended::exit_code).map_err(|error| ContainerError::ExitLost(error.to_string()));
             sender.send_replace(Some(code));
         });
         Self { pid, exit, terminal }
@@ -272,10 +273,9 @@ impl SessionControl for LocalCommand {
     async fn exit_code(&self) -> Result<u8, ContainerError> {
         let mut exit = self.exit.clone();
         let ended = exit.wait_for(Option::is_some).await.map(|ended| (*ended).clone());
-        ended
-            .ok()
-            .flatten()
-            .unwrap_or_else(|| Err("the exit code was lost".to_owned()))
-            .map_err(ContainerError::ExitLost)
+        match ended {
+            Ok(Some(code)) => code,
+            Ok(None) | Err(_) => Err(ContainerError::ExitLost("the exit code was lost".to_owned())),
+        }
     }
 }

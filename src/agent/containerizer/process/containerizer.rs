@@ -152,15 +152,18 @@ impl ProcessContainerizer {
     }
 
     /// Asks the launcher what became of the tasks that the agent knows.
-    async fn query_tasks(&self, known: Vec<LaunchSpec>) -> Result<Vec<Survivor>, String> {
-        self.ensure_launcher().await.map_err(|failure| failure.to_string())?;
+    async fn query_tasks(&self, known: Vec<LaunchSpec>) -> Result<Vec<Survivor>, ContainerError> {
+        self.ensure_launcher().await.map_err(|failure| ContainerError::System(failure.to_string()))?;
         let (answer, answered) = oneshot::channel();
         if !self.shared.state().query(TaskQuery { known, answer: Some(answer) }) {
-            return Err("the launcher ended".to_owned());
+            return Err(ContainerError::LauncherEnded);
         }
         match tokio::time::timeout(LIST_TIMEOUT, answered).await {
-            Ok(survivors) => survivors.map_err(|_| "the launcher ended".to_owned()),
-            Err(_) => Err(format!("the launcher did not answer within {} s", LIST_TIMEOUT.as_secs())),
+            Ok(survivors) => survivors.map_err(|_| ContainerError::LauncherEnded),
+            Err(_) => Err(ContainerError::TimedOut(format!(
+                "the launcher did not answer within {} s",
+                LIST_TIMEOUT.as_secs()
+            ))),
         }
     }
 
@@ -209,7 +212,7 @@ impl ProcessContainerizer {
         }
         match tokio::time::timeout(START_TIMEOUT, started).await {
             Ok(Ok(Ok(pid))) => Ok(Started { pid: Some(pid), ..Started::default() }),
-            Ok(Ok(Err(problem))) => Err(LaunchFailure::Start(problem)),
+            Ok(Ok(Err(failure))) => Err(failure),
             Ok(Err(_)) => Err(gone()),
             Err(_) => {
                 self.cancel_launch(container_id)
@@ -254,7 +257,7 @@ fn launch_request(
         limits: limits::of(spec),
         rotation,
         terminal: spec.terminal.map(Into::into),
-        rlimits: rlimits.map_err(LaunchFailure::Prepare)?.unwrap_or_default(),
+        rlimits: rlimits.map_err(LaunchFailure::prepare)?.unwrap_or_default(),
     })
 }
 
@@ -366,7 +369,7 @@ impl Containerizer for ProcessContainerizer {
         if self.launcher.outlives() {
             let mut ports: BTreeMap<_, _> =
                 known.iter().map(|spec| (spec.container_id.clone(), spec.host_ports())).collect();
-            let survivors = self.query_tasks(known).await.map_err(ContainerError::System)?;
+            let survivors = self.query_tasks(known).await?;
             for Survivor { container_id, state } in &survivors {
                 if let (SurvivorState::Running(_), Some(ports)) = (state, ports.remove(container_id)) {
                     self.ports.reserve(container_id, ports).await;

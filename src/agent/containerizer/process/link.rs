@@ -15,10 +15,10 @@ use tokio::sync::mpsc;
 
 use super::attach::{attach, launcher_command};
 use super::shared::{End, LauncherHandle, RequestSender, Shared, TaskQuery};
-use crate::containerizer::ContainerizerError;
 use crate::containerizer::launcher::protocol::{self, LauncherEvent, VERSION};
 use crate::containerizer::launcher::{end_remains, kill_by_sandbox, thread};
-use crate::core::container::Exit;
+use crate::containerizer::{ContainerError, ContainerizerError};
+use crate::core::container::{Exit, LaunchFailure};
 
 fn failed(program: &Path, problem: &impl ToString) -> ContainerizerError {
     ContainerizerError::Launcher { program: program.display().to_string(), problem: problem.to_string() }
@@ -209,7 +209,7 @@ impl Shared {
         self.state().cancelled_launches.clear();
         for (_, waiting) in starting {
             // The receiver is gone only if the agent is stopping.
-            let _ = waiting.send(Err("the launcher ended".to_owned()));
+            let _ = waiting.send(Err(LaunchFailure::start(ContainerError::LauncherEnded)));
         }
         let at = self.clock.now().wall;
         for (container_id, _) in running {

@@ -11,10 +11,12 @@ use mesita_base::time::{Clock, Timestamp};
 use mesita_os::processes;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::containerizer::Events;
 use crate::containerizer::launcher::decode;
 use crate::containerizer::launcher::protocol::{self, LauncherEvent, LauncherRequest};
-use crate::core::container::{ContainerEvent, Exit, LaunchSpec, Started, Survivor, SurvivorState};
+use crate::containerizer::{ContainerError, Events};
+use crate::core::container::{
+    ContainerEvent, Exit, LaunchFailure, LaunchSpec, Started, Survivor, SurvivorState,
+};
 
 /// Sends encoded requests to the launcher. The channel is unbounded because the agent limits the number of launches,
 /// and the number of tasks limits the signals.
@@ -74,7 +76,7 @@ pub(super) struct State {
     /// The launcher, if it ends with the agent. `on_launcher_ended` waits for its end.
     pub(super) launcher: Option<LauncherHandle>,
     /// Launches that wait for the launcher's answer: the id of the first process, or a problem.
-    pub(super) starting: BTreeMap<ContainerId, oneshot::Sender<Result<u32, String>>>,
+    pub(super) starting: BTreeMap<ContainerId, oneshot::Sender<Result<u32, LaunchFailure>>>,
     /// First process of each running task, to kill it if the launcher dies.
     pub(super) pids: BTreeMap<ContainerId, i32>,
     pub(super) running: BTreeMap<ContainerId, LaunchSpec>,
@@ -164,7 +166,7 @@ impl Shared {
                 state.running.remove(id.as_str());
                 if let Some(starting) = state.starting.remove(id.as_str()) {
                     // The receiver is gone only if the agent is stopping.
-                    let _ = starting.send(Err(problem));
+                    let _ = starting.send(Err(LaunchFailure::Start(problem)));
                 }
             }
             LauncherEvent::Exited { id, status, at, out_of_memory } => {
@@ -243,7 +245,8 @@ impl Shared {
                 let pid = found.and_then(|pid| u32::try_from(pid).ok());
                 let started = (found.is_some() || end.is_some()).then_some(pid.unwrap_or(0));
                 // The receiver is gone only if the agent is stopping.
-                let _ = starting.send(started.ok_or_else(|| "the launcher ended".to_owned()));
+                let _ =
+                    starting.send(started.ok_or_else(|| LaunchFailure::start(ContainerError::LauncherEnded)));
                 if started.is_none() {
                     continue;
                 }

@@ -28,6 +28,17 @@ use crate::containerizer::{AttachError, Attachment, ContainerError, TerminalCont
 /// How long the launcher may take to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Why the agent has no connection to the terminal of a task.
+#[derive(Debug, thiserror::Error)]
+enum TerminalError {
+    #[error("cannot connect to the terminal: {0}")]
+    Socket(#[from] io::Error),
+    #[error("the launcher ended")]
+    LauncherEnded,
+    #[error("the launcher did not connect within {} s", CONNECT_TIMEOUT.as_secs())]
+    TimedOut,
+}
+
 /// Connects to the terminal of a task.
 pub(super) async fn attach(
     shared: &Arc<Shared>,
@@ -37,7 +48,7 @@ pub(super) async fn attach(
     if spec.terminal.is_none() {
         return Err(AttachError::NoTerminal);
     }
-    let (output, input) = connect(shared, &container_id).await.map_err(AttachError::Failed)?.into_split();
+    let (output, input) = connect(shared, &container_id).await.map_err(AttachError::failed)?.into_split();
     let terminal = LauncherTerminal { shared: Arc::clone(shared), container_id };
     Ok(Attachment {
         input: Box::pin(input),
@@ -46,14 +57,13 @@ pub(super) async fn attach(
     })
 }
 
-async fn connect(shared: &Shared, container_id: &ContainerId) -> Result<UnixStream, String> {
-    let explain = |error: io::Error| format!("cannot connect to the terminal: {error}");
-    let (listener, name) = private_socket::listen().map_err(explain)?;
-    listener.set_nonblocking(true).map_err(explain)?;
-    let listener = UnixListener::from_std(listener).map_err(explain)?;
+async fn connect(shared: &Shared, container_id: &ContainerId) -> Result<UnixStream, TerminalError> {
+    let (listener, name) = private_socket::listen()?;
+    listener.set_nonblocking(true)?;
+    let listener = UnixListener::from_std(listener)?;
     let socket = name.as_str().to_owned();
     if !shared.state().send(&LauncherRequest::Attach { id: container_id.to_string(), socket }) {
-        return Err("the launcher ended".to_owned());
+        return Err(TerminalError::LauncherEnded);
     }
     let accepting = async {
         loop {
@@ -65,8 +75,8 @@ async fn connect(shared: &Shared, container_id: &ContainerId) -> Result<UnixStre
         }
     };
     match tokio::time::timeout(CONNECT_TIMEOUT, accepting).await {
-        Ok(accepted) => accepted.map_err(explain),
-        Err(_) => Err(format!("the launcher did not connect within {} s", CONNECT_TIMEOUT.as_secs())),
+        Ok(accepted) => Ok(accepted?),
+        Err(_) => Err(TerminalError::TimedOut),
     }
 }
 

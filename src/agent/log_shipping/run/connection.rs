@@ -1,19 +1,22 @@
 //! A connection to a receiver.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::config::{LogFormat, LogTarget, LogTransport};
+use mesita_crypto::TlsError;
 use mesita_crypto::tls_client::{self, ServerStream};
 use mesita_os::keep_alive::keep_alive;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::SndBuf;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, lookup_host};
+use tokio::task::JoinError;
 use tokio::time::{Instant, timeout};
 
-use super::rotated_files::{self};
+use super::rotated_files::{self, WriteError};
 use crate::containerizer::output::Rotation;
 use crate::log_shipping::core::{LogLine, gelf, journal, syslog};
 
@@ -39,28 +42,51 @@ pub(super) enum Connection {
     Files(PathBuf, Rotation),
 }
 
+/// Why lines have not reached a receiver.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SendError {
+    #[error(transparent)]
+    Socket(#[from] io::Error),
+    #[error(transparent)]
+    Files(#[from] WriteError),
+    #[error(transparent)]
+    Aborted(#[from] JoinError),
+    #[error("{JOURNAL_SOCKET}: {error}")]
+    Journal { error: io::Error },
+    #[error("no connection within {} s", CONNECT_TIMEOUT.as_secs())]
+    ConnectTimeout,
+    #[error("{host}:{port}: {error}")]
+    Connect { host: String, port: u16, error: io::Error },
+    #[error("{host} has no address")]
+    NoAddress { host: String },
+    #[error("{host}:{port}: {problem}")]
+    Tls { host: String, port: u16, problem: TlsError },
+    #[error("the receiver accepted nothing for {} s", STALL_TIMEOUT.as_secs())]
+    Stalled,
+}
+
 impl Connection {
     /// Connects to a receiver.
     ///
     /// # Errors
     /// The receiver cannot be reached. The text says why.
-    pub(super) async fn open(target: &LogTarget, rotation: Rotation) -> Result<Self, String> {
+    pub(super) async fn open(target: &LogTarget, rotation: Rotation) -> Result<Self, SendError> {
         let connecting = async {
             match target {
                 LogTarget::Network { format, transport, host, port } => {
                     open_network(*format, *transport, host, *port).await
                 }
                 LogTarget::Journal => {
-                    let socket = UnixDatagram::unbound().map_err(|error| error.to_string())?;
+                    let socket = UnixDatagram::unbound()?;
                     let connected = socket.connect(JOURNAL_SOCKET);
-                    connected.map_err(|error| format!("{JOURNAL_SOCKET}: {error}"))?;
+                    connected.map_err(|error| SendError::Journal { error })?;
                     Ok(Self::Journal(socket))
                 }
                 LogTarget::Files(path) => Ok(Self::Files(path.clone(), rotation)),
             }
         };
         let connected = timeout(CONNECT_TIMEOUT, connecting).await;
-        connected.unwrap_or_else(|_| Err(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())))
+        connected.map_err(|_| SendError::ConnectTimeout)?
     }
 
     /// Whether the address of the receiver needs no new lookup.
@@ -78,14 +104,14 @@ impl Connection {
     }
 
     /// Sends lines. Returns how many were sent, and the error that prevented more.
-    pub(super) async fn send(&mut self, lines: &[Arc<LogLine>]) -> (usize, Result<(), String>) {
+    pub(super) async fn send(&mut self, lines: &[Arc<LogLine>]) -> (usize, Result<(), SendError>) {
         match self {
             Self::Datagrams(socket, format, _) => {
                 for (sent, line) in lines.iter().enumerate() {
                     if let Err(error) = send_datagrams(socket, *format, line).await {
                         // The system reports only now that the receiver refused the previous datagram.
-                        let is_refused = error.kind() == std::io::ErrorKind::ConnectionRefused;
-                        return (sent.saturating_sub(usize::from(is_refused)), Err(error.to_string()));
+                        let is_refused = error.kind() == io::ErrorKind::ConnectionRefused;
+                        return (sent.saturating_sub(usize::from(is_refused)), Err(error.into()));
                     }
                 }
                 (lines.len(), Ok(()))
@@ -98,7 +124,7 @@ impl Connection {
             Self::Journal(socket) => {
                 for (sent, line) in lines.iter().enumerate() {
                     if let Err(error) = socket.send(journal::entry(line).as_bytes()).await {
-                        return (sent, Err(error.to_string()));
+                        return (sent, Err(error.into()));
                     }
                 }
                 (lines.len(), Ok(()))
@@ -107,7 +133,10 @@ impl Connection {
                 let (pattern, rotation, lines) = (pattern.clone(), *rotation, lines.to_vec());
                 let writing =
                     tokio::task::spawn_blocking(move || rotated_files::write(&pattern, rotation, &lines));
-                writing.await.unwrap_or_else(|error| (0, Err(error.to_string())))
+                match writing.await {
+                    Ok((written, result)) => (written, result.map_err(SendError::Files)),
+                    Err(error) => (0, Err(error.into())),
+                }
             }
         }
     }
@@ -118,11 +147,11 @@ async fn open_network(
     transport: LogTransport,
     host: &str,
     port: u16,
-) -> Result<Connection, String> {
-    let failed = |error: std::io::Error| format!("{host}:{port}: {error}");
+) -> Result<Connection, SendError> {
+    let failed = |error: io::Error| SendError::Connect { host: host.to_owned(), port, error };
     if transport == LogTransport::Udp {
         let address = lookup_host((host, port)).await.map_err(failed)?.next();
-        let address = address.ok_or_else(|| format!("{host} has no address"))?;
+        let address = address.ok_or_else(|| SendError::NoAddress { host: host.to_owned() })?;
         let any = if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
         let socket = UdpSocket::bind(any).await.map_err(failed)?;
         socket.connect(address).await.map_err(failed)?;
@@ -134,14 +163,14 @@ async fn open_network(
     let stream: Box<dyn ServerStream> = match transport {
         LogTransport::Tls => {
             let connected = tls_client::connect(host, stream).await;
-            connected.map_err(|problem| format!("{host}:{port}: {problem}"))?
+            connected.map_err(|problem| SendError::Tls { host: host.to_owned(), port, problem })?
         }
         LogTransport::Tcp | LogTransport::Udp => Box::new(stream),
     };
     Ok(Connection::Stream(stream, format))
 }
 
-async fn send_datagrams(socket: &UdpSocket, format: LogFormat, line: &LogLine) -> std::io::Result<()> {
+async fn send_datagrams(socket: &UdpSocket, format: LogFormat, line: &LogLine) -> io::Result<()> {
     match format {
         LogFormat::Syslog => socket.send(syslog::message(line).as_bytes()).await.map(drop),
         LogFormat::Gelf => {
@@ -157,7 +186,7 @@ async fn write(
     stream: &mut dyn ServerStream,
     format: LogFormat,
     lines: &[Arc<LogLine>],
-) -> Result<(), String> {
+) -> Result<(), SendError> {
     let text: String = lines
         .iter()
         .map(|line| match format {
@@ -170,8 +199,8 @@ async fn write(
         stream.flush().await
     };
     match timeout(STALL_TIMEOUT, writing).await {
-        Ok(written) => written.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("the receiver accepted nothing for {} s", STALL_TIMEOUT.as_secs())),
+        Ok(written) => Ok(written?),
+        Err(_) => Err(SendError::Stalled),
     }
 }
 

@@ -15,6 +15,13 @@ use crate::log_shipping::core::{LogLine, json};
 /// Mode of the files: the group of the agent's user may read them.
 const FILE_MODE: u32 = 0o640;
 
+/// A log file that cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WriteError {
+    #[error("{path}: {error}")]
+    Append { path: PathBuf, error: io::Error },
+}
+
 /// Appends lines to their files. Each call opens the files anew, so other programs may rename them. Blocks.
 ///
 /// Returns how many lines are in their files, and the error that prevented more.
@@ -22,12 +29,12 @@ pub(super) fn write(
     pattern: &Path,
     rotation: Rotation,
     lines: &[Arc<LogLine>],
-) -> (usize, Result<(), String>) {
+) -> (usize, Result<(), WriteError>) {
     let mut files: BTreeMap<PathBuf, (File, u64)> = BTreeMap::new();
     for (written, line) in lines.iter().enumerate() {
         let path = PathBuf::from(pattern.to_string_lossy().replace(APP_IN_PATH, &line.source.name()));
         if let Err(error) = append(&mut files, &path, rotation, json::object(line).as_bytes()) {
-            return (written, Err(format!("{}: {error}", path.display())));
+            return (written, Err(WriteError::Append { path, error }));
         }
     }
     (lines.len(), Ok(()))
@@ -102,8 +109,8 @@ mod tests {
         let mut lines: Vec<_> = (1..=7).map(|number| line("/shop/web", &number.to_string())).collect();
         lines.push(line("/db", "8"));
         let (first, rest) = lines.split_at(2);
-        assert_eq!(write(&pattern, rotation, first), (2, Ok(())));
-        assert_eq!(write(&pattern, rotation, rest), (6, Ok(())));
+        assert!(matches!(write(&pattern, rotation, first), (2, Ok(()))));
+        assert!(matches!(write(&pattern, rotation, rest), (6, Ok(()))));
         let texts = |name: &str| -> Vec<String> {
             let text = fs::read_to_string(folder.path().join("logs").join(name)).unwrap_or_default();
             let message = |line: &str| {
@@ -118,7 +125,7 @@ mod tests {
         assert!(texts("shop_web.log.3").is_empty());
         assert_eq!(texts("db.log"), ["8"]);
         let none = Rotation { older_files: 0, ..rotation };
-        assert_eq!(write(&pattern, none, &lines[..5]), (5, Ok(())));
+        assert!(matches!(write(&pattern, none, &lines[..5]), (5, Ok(()))));
         assert_eq!(texts("shop_web.log"), ["4", "5"]);
     }
 
@@ -130,6 +137,6 @@ mod tests {
         let lines = [line("/web", "1"), line("/db", "2"), line("/web", "3")];
         let (written, result) = write(&folder.path().join("{app}"), rotation, &lines);
         assert_eq!(written, 1);
-        assert!(result.expect_err("a directory is in the way").contains("/db"));
+        assert!(result.expect_err("a directory is in the way").to_string().contains("/db"));
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn send_lines(receiver: Arc<Receiver>, rotation: Rotation) {
             }
             Err(problem) => (0, Err(problem)),
         };
-        let problem = result.err();
+        let problem = result.err().map(|error| error.to_string());
         let has_failed = problem.is_some();
         if let Some(problem) = &problem {
             tracing::debug!(receiver = %receiver.config.url, %problem, "cannot forward output; trying again");

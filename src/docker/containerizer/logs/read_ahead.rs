@@ -68,8 +68,8 @@ impl EngineProcess {
             // The timeout tells a silent process from a stalled reader.
             let next = timeout(CHECK_INTERVAL, output.next()).await;
             self.note_activity();
-            if self.stalls.is_in_doubt() {
-                // This check ends the doubt if the process still runs.
+            if self.stalls.may_have_lost_output() {
+                // If the process still runs, the stall has lost no output.
                 self.may_have_ended().await;
             }
             let Ok(next) = next else { continue };

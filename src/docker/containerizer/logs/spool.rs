@@ -17,8 +17,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::read_ahead::{EngineProcess, LAST_OUTPUT_BYTES};
 use super::reading::PIECE_BYTES;
+use super::stalls::UncertainEnd;
 use super::{Attached, DRIVER, END_TIMEOUT, ENGINE_LOG_FILE_MIB, Entries, RETRY_DELAYS};
-use crate::engine::{Engine, ReadContainers as _, explain};
+use crate::engine::{Engine, EngineError, ReadContainers as _};
 
 /// Interval between two checks whether a full spool has room again.
 const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -37,6 +38,38 @@ pub(super) struct Source<'a> {
     pub(super) ended: watch::Receiver<bool>,
     /// Counts the entries, to show that the copying makes progress.
     pub(super) progress: &'a AtomicU64,
+}
+
+/// Why a spool does not get the whole output of its container.
+#[derive(Debug, thiserror::Error)]
+enum SpoolError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Output(#[from] UncertainEnd),
+    #[error("the agent was restarted or could not attach to the container, and {problem}")]
+    NotAttached { problem: EngineLogError },
+    #[error("the agent lost its connection to the container: {0}")]
+    ConnectionLost(EngineError),
+    #[error("the agent lost its connection to the container: the engine closed it")]
+    ConnectionClosed,
+}
+
+/// Why the log of the engine is no exact copy of the output.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum EngineLogError {
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("the engine's log cannot be read: {error}")]
+    Unreadable { error: EngineError },
+    #[error("the log of this engine does not keep output unchanged")]
+    OtherDriver,
+    #[error("the engine's log may not keep more than {ENGINE_LOG_FILE_MIB} MiB")]
+    MayBeRotated,
+    #[error("the engine's log may change lines of more than {PIECE_BYTES} bytes")]
+    LineTooLong,
+    #[error("the engine's log is incomplete")]
+    Incomplete,
 }
 
 impl Spools {
@@ -63,14 +96,14 @@ impl Spools {
         let filling = async move {
             let filled = match whole {
                 Some(entries) => self.fill_from_attached(source, entries, copies).await,
-                None => self.fill_from_log(source).await.map_err(|problem| {
-                    format!("the agent was restarted or could not attach to the container, and {problem}")
-                }),
+                None => {
+                    self.fill_from_log(source).await.map_err(|problem| SpoolError::NotAttached { problem })
+                }
             };
             for mut writer in self.0.into_iter().flatten() {
                 match &filled {
                     Ok(()) => writer.finish(),
-                    Err(reason) => writer.lose(reason),
+                    Err(reason) => writer.lose(&reason.to_string()),
                 }
             }
         };
@@ -82,14 +115,12 @@ impl Spools {
         mut source: Source<'_>,
         mut entries: Entries,
         copies: mpsc::Sender<Result<LogOutput, bollard::errors::Error>>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SpoolError> {
         let client = source.engine.client().await?;
         let mut process = EngineProcess::new(client.clone(), source.container, None);
-        let lost = |problem: &str| format!("the agent lost its connection to the container: {problem}");
-        while let Some(entry) =
-            process.next_output(&mut entries, size_of_entry).await.map_err(|error| error.to_string())?
-        {
-            let entry = entry.map_err(|error| lost(&explain(&error)))?;
+        let lost = |error: bollard::errors::Error| SpoolError::ConnectionLost(error.into());
+        while let Some(entry) = process.next_output(&mut entries, size_of_entry).await? {
+            let entry = entry.map_err(lost)?;
             if let Some(writer) = &mut self.0[stream_of(&entry)] {
                 writer.write(entry.as_ref());
             }
@@ -108,9 +139,9 @@ impl Spools {
         {
             return Ok(());
         }
-        let found = client.read_container(source.container).await.map_err(|error| lost(&explain(&error)))?;
+        let found = client.read_container(source.container).await.map_err(lost)?;
         let runs = found.state.is_some_and(|state| state.running == Some(true));
-        if runs { Err(lost("the engine closed it")) } else { Ok(()) }
+        if runs { Err(SpoolError::ConnectionClosed) } else { Ok(()) }
     }
 
     fn is_full(&mut self, limit: u64) -> bool {
@@ -119,12 +150,12 @@ impl Spools {
 
     /// Reads the log repeatedly, until one reading began after the container's end. The container does not wait for a
     /// reader of its log, so neither does this function. The size of a log file limits the spools instead.
-    async fn fill_from_log(&mut self, mut source: Source<'_>) -> Result<(), String> {
-        let unreadable = |error| format!("the engine's log cannot be read: {}", explain(&error));
+    async fn fill_from_log(&mut self, mut source: Source<'_>) -> Result<(), EngineLogError> {
+        let unreadable = |error| EngineLogError::Unreadable { error: EngineError::from(error) };
         let client = source.engine.client().await?;
         let found = client.read_container(source.container).await.map_err(unreadable)?;
         if found.host_config.and_then(|host| host.log_config?.typ).as_deref() != Some(DRIVER) {
-            return Err("the log of this engine does not keep output unchanged".to_owned());
+            return Err(EngineLogError::OtherDriver);
         }
         loop {
             let is_last = *source.ended.borrow_and_update();
@@ -144,15 +175,15 @@ impl Spools {
     }
 
     /// Adds the part of an entry that its spool does not have yet.
-    fn add_from_log(&mut self, entry: &LogOutput, position: &mut LogPosition) -> Result<(), String> {
+    fn add_from_log(&mut self, entry: &LogOutput, position: &mut LogPosition) -> Result<(), EngineLogError> {
         let (stream, bytes): (usize, &[u8]) = (stream_of(entry), entry.as_ref());
         // A log that has lost its beginning still has a whole file.
         position.stored_bytes += bytes.len() as u64 + ENTRY_OVERHEAD_BYTES;
         if position.stored_bytes >= ENGINE_LOG_FILE_MIB << 20 {
-            return Err(format!("the engine's log may not keep more than {ENGINE_LOG_FILE_MIB} MiB"));
+            return Err(EngineLogError::MayBeRotated);
         }
         if bytes.len() >= PIECE_BYTES {
-            return Err(format!("the engine's log may change lines of more than {PIECE_BYTES} bytes"));
+            return Err(EngineLogError::LineTooLong);
         }
         if let Some(writer) = &mut self.0[stream] {
             let known = usize::try_from(writer.written().saturating_sub(position.offsets[stream]));
@@ -162,11 +193,11 @@ impl Spools {
         Ok(())
     }
 
-    fn check_end_of_log(&self, position: &LogPosition) -> Result<(), String> {
+    fn check_end_of_log(&self, position: &LogPosition) -> Result<(), EngineLogError> {
         let mut streams = self.0.iter().zip(position.offsets);
         let is_short =
             streams.any(|(writer, end)| writer.as_ref().is_some_and(|writer| writer.written() > end));
-        if is_short { Err("the engine's log is incomplete".to_owned()) } else { Ok(()) }
+        if is_short { Err(EngineLogError::Incomplete) } else { Ok(()) }
     }
 }
 
@@ -211,10 +242,12 @@ mod tests {
             assert_eq!(read_spool(&sandbox, "stdout", 0, 100).expect("output").data, b"one\ntwo\n");
         }
         let long_line = spools.add_from_log(&line(&[b'x'; PIECE_BYTES]), &mut LogPosition::default());
-        assert!(long_line.is_err_and(|problem| problem.contains("lines of more than")));
+        assert!(long_line.is_err_and(|problem| problem.to_string().contains("lines of more than")));
         let mut far = LogPosition { stored_bytes: ENGINE_LOG_FILE_MIB << 20, ..LogPosition::default() };
         assert!(
-            spools.add_from_log(&line(b"\n"), &mut far).is_err_and(|problem| problem.contains("512 MiB"))
+            spools
+                .add_from_log(&line(b"\n"), &mut far)
+                .is_err_and(|problem| problem.to_string().contains("512 MiB"))
         );
     }
 }

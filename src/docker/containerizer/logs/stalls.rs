@@ -60,7 +60,7 @@ impl StallDetector {
     }
 
     /// Whether the process may have ended during a stall.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(super) fn may_have_lost_output(&self) -> bool {
         self.late_bytes.is_some()
     }
 

@@ -6,10 +6,10 @@ use bollard::Docker;
 use bollard::models::{HostConfig, Mount, MountVolumeOptions, VolumeCreateRequest};
 use mesita_api::task_labels::PROJECT;
 
-use super::remove_one;
+use super::{VolumeError, remove_one};
 use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
-use crate::engine::{all_containers, explain, if_applicable, is_podman};
+use crate::engine::{EngineError, all_containers, if_applicable, is_podman};
 
 /// Creates the volumes of a container that have options. Replaces a volume of its project that has other options, holds no
 /// data itself, and is not in use. Returns the paths in the container whose volumes keep their earlier options.
@@ -19,17 +19,18 @@ use crate::engine::{all_containers, explain, if_applicable, is_podman};
 pub(in crate::containerizer) async fn apply_options(
     client: &Docker,
     host: &HostConfig,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, VolumeError> {
     let mut kept = Vec::new();
     for mount in host.mounts.iter().flatten() {
-        if !has_options_afterwards(client, mount).await? {
+        if !try_apply_options(client, mount).await? {
             kept.extend(mount.target.clone());
         }
     }
     Ok(kept)
 }
 
-async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, String> {
+/// Does the work of [`apply_options`] for one mount. Returns false if its volume keeps other options than the defined ones.
+async fn try_apply_options(client: &Docker, mount: &Mount) -> Result<bool, VolumeError> {
     let (Some(name), Some(definition)) = (&mount.source, &mount.volume_options) else { return Ok(true) };
     let wanted = settings_of(definition);
     let project = definition.labels.as_ref().and_then(|labels| labels.get(PROJECT));
@@ -40,9 +41,10 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
     match ExistingVolume::find(client, name).await? {
         Some(existing) if existing.settings == wanted => return Ok(true),
         Some(existing) => {
-            let removed = match project.filter(|project| existing.can_be_replaced_by(project)) {
-                Some(_) => remove_with_stopped_users(client, name).await,
-                None => Err("it may hold data".to_owned()),
+            let removed = if project.is_some_and(|project| existing.can_be_replaced_by(project)) {
+                remove_with_stopped_users(client, name).await.map_err(VolumeError::Engine)
+            } else {
+                Err(VolumeError::MayHoldData)
             };
             if let Err(reason) = removed {
                 let differences = existing.settings.differences(&wanted);
@@ -64,7 +66,10 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
 ///
 /// # Errors
 /// The engine refuses, or does not answer.
-pub(in crate::containerizer) async fn apply_labels(client: &Docker, host: &HostConfig) -> Result<(), String> {
+pub(in crate::containerizer) async fn apply_labels(
+    client: &Docker,
+    host: &HostConfig,
+) -> Result<(), VolumeError> {
     for mount in host.mounts.iter().flatten() {
         let (Some(name), Some(definition)) = (&mount.source, &mount.volume_options) else { continue };
         let has_labels = definition.labels.as_ref().is_some_and(|labels| !labels.is_empty());
@@ -85,7 +90,7 @@ async fn create(
     name: &str,
     settings: VolumeSettings,
     labels: Option<HashMap<String, String>>,
-) -> Result<(), String> {
+) -> Result<(), VolumeError> {
     let request = VolumeCreateRequest {
         name: Some(name.to_owned()),
         driver: settings.driver,
@@ -94,11 +99,11 @@ async fn create(
         ..VolumeCreateRequest::default()
     };
     let created = client.create_volume(request).await;
-    created.map(drop).map_err(|error| format!("the volume {name} cannot be created: {}", explain(&error)))
+    created.map(drop).map_err(|error| VolumeError::Creation { name: name.to_owned(), error: error.into() })
 }
 
 /// Removes a volume, and before it the containers that only remain from ended tasks.
-pub(super) async fn remove_with_stopped_users(client: &Docker, name: &str) -> Result<bool, String> {
+pub(super) async fn remove_with_stopped_users(client: &Docker, name: &str) -> Result<bool, EngineError> {
     let stopped = ["exited", "created"];
     let users =
         all_containers(client, &[("volume", &[name]), ("label", &[KEPT]), ("status", &stopped)]).await?;

@@ -74,15 +74,15 @@ impl Shared {
     ) -> Result<ContainerInspectResponse, LaunchFailure> {
         let client = self.engine.client().await?;
         let plan = container_plan::plan(&spec, self.config.publish, &self.config.owner, None);
-        let mut plan = plan.map_err(LaunchFailure::Start)?;
+        let mut plan = plan.map_err(LaunchFailure::start)?;
         sandbox::prepare(&spec, None).await?;
         TaskContext { shared: self, client, spec: &spec }.ensure_images(&plan).await?;
         self.unpack_mounted_files(&mut spec).await?;
         if spec.container.as_ref().is_some_and(|container| container.mesos.is_some()) {
-            mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::Prepare)?;
+            mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::prepare)?;
         }
         let checked = policy::check(&spec, std::mem::take(&mut plan.guarded), &self.config).await;
-        let (mut binds, _) = checked.map_err(LaunchFailure::Start)?;
+        let (mut binds, _) = checked.map_err(LaunchFailure::start)?;
         if spec.kept().is_some() && spec.command.uris.is_empty() {
             binds.retain(|bind| bind.target != SANDBOX_PATH);
         }

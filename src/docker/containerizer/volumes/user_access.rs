@@ -20,11 +20,13 @@ use mesita_agent::core::container::LaunchSpec;
 use mesita_os::beneath::{Opened, open_directory, path_of};
 use mesita_os::users;
 use tar::EntryType;
+use tokio::task::JoinError;
 
 use crate::containerizer::container_plan::{SANDBOX_PATH, docker_info};
+use crate::containerizer::plan_error::PlanError;
 use crate::engine::owners::{Owner, download, find_user, is_root, read_entries, upload};
 use crate::engine::volumes::ExistingVolume;
-use crate::engine::{ReadContainers as _, explain};
+use crate::engine::{EngineError, ReadContainers as _};
 
 /// Permissions with which the agent, if it is not root, keeps its access to a directory through its group.
 const GROUP_ACCESS: u32 = 0o070;
@@ -38,6 +40,21 @@ struct AgentDirectory {
     is_exclusive: bool,
 }
 
+/// Why the user of a container does not get a directory.
+#[derive(Debug, thiserror::Error)]
+enum AccessError {
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Files(#[from] io::Error),
+    #[error(transparent)]
+    Aborted(#[from] JoinError),
+    #[error("{inside}: {problem}")]
+    SetOwner { inside: String, problem: EngineError },
+}
+
 /// Gives the directories of a created container to its user. A failure is only logged: many programs need none of them,
 /// and the engine explains an unknown user when the container starts.
 pub(in crate::containerizer) async fn grant(client: &Docker, container: &str, spec: &LaunchSpec) {
@@ -46,13 +63,13 @@ pub(in crate::containerizer) async fn grant(client: &Docker, container: &str, sp
     }
 }
 
-async fn try_grant(client: &Docker, container: &str, spec: &LaunchSpec) -> Result<(), String> {
+async fn try_grant(client: &Docker, container: &str, spec: &LaunchSpec) -> Result<(), AccessError> {
     let has_volumes =
         docker_info(spec)?.parameters.iter().any(|one| ["mount", "volume", "v"].contains(&one.key.as_str()));
     if !has_volumes && !needs_sandbox(spec) && spec.mounts.is_empty() {
         return Ok(());
     }
-    let found = client.read_container(container).await.map_err(|error| explain(&error))?;
+    let found = client.read_container(container).await.map_err(EngineError::from)?;
     let user = found.config.as_ref().and_then(|config| config.user.clone()).unwrap_or_default();
     if is_root(&user) {
         return Ok(());
@@ -75,9 +92,8 @@ async fn try_grant(client: &Docker, container: &str, spec: &LaunchSpec) -> Resul
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, String> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+) -> Result<T, AccessError> {
+    Ok(tokio::task::spawn_blocking(work).await??)
 }
 
 /// Whether the task finds something in its sandbox. Other sandboxes stay with the agent: they have the output of the
@@ -111,6 +127,7 @@ fn agent_directories(spec: &LaunchSpec) -> io::Result<Vec<AgentDirectory>> {
     Ok(found)
 }
 
+/// Changes the owner of a directory, unless it is shared and already belongs to the user of another task.
 fn give_as_root(one: &AgentDirectory, user: Owner) -> io::Result<()> {
     let path = path_of(&one.directory);
     let owner = fs::metadata(&path)?.uid();
@@ -126,14 +143,14 @@ async fn give_through_engine(
     container: &str,
     directories: &[AgentDirectory],
     user: Owner,
-) -> Result<(), String> {
-    let info = client.info().await.map_err(|error| explain(&error))?;
+) -> Result<(), AccessError> {
+    let info = client.info().await.map_err(EngineError::from)?;
     let is_rootless = info.security_options.iter().flatten().any(|option| option.contains("name=rootless"));
     let agent = users::own();
     // In the containers of a rootless engine, the agent is root, and other users have unknown IDs on the host.
     let owner = Owner { uid: user.uid, gid: if is_rootless { 0 } else { agent.gid } };
     for one in directories {
-        let present = one.directory.metadata().map_err(|error| error.to_string())?;
+        let present = one.directory.metadata()?;
         let has_it = !is_rootless && present.uid() == user.uid;
         if !has_it && (present.uid() == agent.uid || one.is_exclusive && !is_rootless) {
             set_through_engine(client, container, &one.inside, owner, present.mode() | GROUP_ACCESS).await?;
@@ -149,14 +166,14 @@ async fn set_through_engine(
     inside: &str,
     owner: Owner,
     mode: u32,
-) -> Result<(), String> {
+) -> Result<(), AccessError> {
     let header = owner.header(EntryType::Directory, mode);
     let (parent, name) = inside.trim_end_matches('/').rsplit_once('/').unwrap_or(("", inside));
     // Docker 28 changes a mount point only as an entry of its parent, which a read-only root file system forbids. Podman
     // changes it only as the root of the archive. Each engine accepts and ignores the other form.
     let as_entry = upload(client, container, &format!("{parent}/"), (name, header.clone()), &[]).await;
     let as_root = upload(client, container, inside, ("/", header), &[]).await;
-    as_entry.or(as_root).map_err(|problem| format!("{inside}: {problem}"))
+    as_entry.or(as_root).map_err(|problem| AccessError::SetOwner { inside: inside.to_owned(), problem })
 }
 
 /// The writable volumes of the engine in a container that are empty and belong to root: their paths and permissions.
@@ -164,7 +181,7 @@ async fn empty_volumes(
     client: &Docker,
     container: &str,
     found: &ContainerInspectResponse,
-) -> Result<Vec<(String, u32)>, String> {
+) -> Result<Vec<(String, u32)>, AccessError> {
     let mut empty = Vec::new();
     for mount in found.mounts.iter().flatten().filter(|mount| mount.rw == Some(true)) {
         let (Some(name), Some(inside)) = (&mount.name, &mount.destination) else { continue };
@@ -177,10 +194,16 @@ async fn empty_volumes(
         let Some(archive) = download(client, container, inside).await? else { continue };
         let mode = read_entries(archive, |mut entries| {
             let Some(root) = entries.next().transpose()? else { return Ok(None) };
-            let (owner, mode) = (Owner::of_entry(root.header())?, root.header().mode()?);
-            Ok((owner.uid == 0 && entries.next().transpose()?.is_none()).then_some(mode))
+            let owner = Owner::of_entry(root.header())?;
+            let mode = root.header().mode()?;
+            if owner.uid != 0 || entries.next().transpose()?.is_some() {
+                return Ok(None);
+            }
+            Ok(Some(mode))
         });
-        empty.extend(mode.await?.map(|mode| (inside.clone(), mode)));
+        if let Some(mode) = mode.await? {
+            empty.push((inside.clone(), mode));
+        }
     }
     Ok(empty)
 }
