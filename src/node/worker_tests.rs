@@ -13,7 +13,7 @@ use mesita_api::v1::TaskState;
 use mesita_api::v1::agent::{Call, call};
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_volumes::worker::{Request, Worker, places};
-use mesita_volumes::{Place, Result, link};
+use mesita_volumes::{IfMissing, Place, Result, link};
 use serde_json::json;
 
 use crate::Node;
@@ -104,7 +104,7 @@ impl Machines {
     }
 
     async fn place(&self, agent: usize) -> Place {
-        self.worker.needed_place(&self.agents[agent], &volume(), false).await.expect("a place")
+        self.worker.needed_place(&self.agents[agent], &volume(), IfMissing::Leave).await.expect("a place")
     }
 
     async fn write(&self, agent: usize, text: &str) {
@@ -214,7 +214,8 @@ impl Machines {
         let running = tokio::time::timeout(std::time::Duration::from_secs(120), self.run_service());
         let (used, volume) = running.await.expect("the service runs");
         for agent in &self.agents {
-            let data = self.worker.needed_place(agent, &volume, true).await.expect("a place").data;
+            let data =
+                self.worker.needed_place(agent, &volume, IfMissing::Create).await.expect("a place").data;
             fs::create_dir_all(data).expect("made");
         }
         (used, volume)
@@ -368,7 +369,7 @@ async fn a_crash_between_the_renames_of_a_restore_leaves_a_whole_copy() {
         let all: [&dyn Fn() -> bool; 4] = [
             &|| aside.prepare_for(old.as_ref()).is_ok(),
             &|| fs::rename(&mounted.data, &aside.data).is_ok(),
-            &|| mounted.repair(true).is_ok(),
+            &|| mounted.repair(IfMissing::Create).is_ok(),
             &|| mounted.prepare_for(new.as_ref()).is_ok(),
         ];
         assert!(all.iter().take(steps).all(|step| step()));

@@ -2,6 +2,8 @@
 //!
 //! Entries come in the order of a walk, and each must be in a directory that an earlier one has named. So no path leads through
 //! a link, whatever the sender says. The caller must keep other writers out of the directory.
+//!
+//! An [`Entry`] is the metadata of one file. The caller passes each to [`Applier::put`], and then its content to [`Applier::write`].
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -45,17 +47,20 @@ impl SpaceGuard {
             return Ok(());
         }
         self.unchecked_bytes = 0;
-        let is_short =
-            |space: &disk::Space| space.free < RESERVED_BYTES.min(space.total / 20) + SPACE_CHECK_BYTES;
-        disk::space(directory).filter(is_short).map_or(Ok(()), |space| {
-            let (directory, free) = (directory.display(), space.free >> 20);
-            Err(TransferError::lasting(format!(
-                "the disk with {directory} is full ({free} MiB are left); free some space there"
-            )))
-        })
+        // If the system does not report its space, the write itself reports a full disk.
+        let Some(space) = disk::space(directory) else { return Ok(()) };
+        if space.free >= RESERVED_BYTES.min(space.total / 20) + SPACE_CHECK_BYTES {
+            return Ok(());
+        }
+        let directory = directory.display();
+        let free = space.free >> 20;
+        Err(TransferError::lasting(format!(
+            "the disk with {directory} is full ({free} MiB are left); free some space there"
+        )))
     }
 }
 
+/// Writes a stream of entries, blocks and removals below one root.
 pub(crate) struct Applier {
     root: PathBuf,
     /// The directories from the root down. They get their metadata last, because their content changes it.
@@ -137,6 +142,7 @@ impl Applier {
         Ok(())
     }
 
+    /// Makes `name` a hard link to the file with the path `first`.
     fn link(&self, name: &[u8], first: &[u8]) -> io::Result<()> {
         if !is_relative(first) {
             return Err(io::Error::other("it is a hard link to something outside of the volume"));
@@ -208,6 +214,7 @@ impl Applier {
     pub(crate) fn clear(&mut self, offset: u64) -> Result<()> {
         let OpenFile { entry, file, .. } = self.file.as_ref().ok_or_else(crate::error::unexpected)?;
         let length = block_length(entry.size, offset);
+        // Where a hole cannot be punched, written zeros have the same content.
         if entry.is_sparse && files::punch_hole(file, offset, length as u64).is_ok() {
             return Ok(());
         }
@@ -223,7 +230,8 @@ impl Applier {
     /// Completes the open entries, and begins the last sync.
     pub(crate) fn finish(mut self) -> Result<WriteBack> {
         self.leave(None)?;
-        self.write_back.begin().map(|()| self.write_back)
+        self.write_back.begin()?;
+        Ok(self.write_back)
     }
 
     /// Completes the entries that a path is not in, and checks that its parent is open.
@@ -238,6 +246,7 @@ impl Applier {
         Ok(())
     }
 
+    /// Sets the metadata of the open file, and of the open directories below `until`, or of all.
     fn leave(&mut self, until: Option<&[u8]>) -> Result<()> {
         if let Some(OpenFile { entry, file, .. }) = self.file.take() {
             set_metadata(&file, &entry)

@@ -25,8 +25,8 @@ use crate::{ProgressMeter, Result, failed, measure};
 
 const MANIFEST: &str = "mesita-backup.json";
 /// The version of this format.
-const FORMAT: u32 = 1;
-/// The version of an archive whose volume has a dump instead of its files. A program that knows no dumps must refuse it.
+pub(crate) const FORMAT: u32 = 1;
+/// The version of an archive whose volume has a database dump instead of its files. A program that knows no dumps must refuse it.
 pub(crate) const DUMP_FORMAT: u32 = 2;
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 /// The pax keys of extended attributes: that of GNU tar, and that of libarchive, which can hold any name and value.
@@ -73,7 +73,8 @@ impl<'a, T> DigestedStream<'a, T> {
     fn count(&mut self, data: &[u8]) -> io::Result<usize> {
         self.digest.update(data);
         self.bytes += data.len() as u64;
-        self.meter.advance(data.len() as u64).map(|()| data.len()).map_err(io::Error::other)
+        self.meter.advance(data.len() as u64).map_err(io::Error::other)?;
+        Ok(data.len())
     }
 
     fn trailer(&self) -> Vec<u8> {
@@ -108,16 +109,16 @@ impl<R: Read> Read for DigestedStream<'_, R> {
 /// # Errors
 /// A file cannot be read, or `to` fails.
 pub fn write(volumes: &[(String, PathBuf)], to: &mut dyn Write, meter: &ProgressMeter) -> Result<DataSize> {
-    write_snapshots(volumes, false, to, meter)
+    write_in_format(volumes, FORMAT, to, meter)
 }
 
-pub(crate) fn write_snapshots(
+/// Like [`write()`], with [`FORMAT`] or [`DUMP_FORMAT`] in the manifest.
+pub(crate) fn write_in_format(
     volumes: &[(String, PathBuf)],
-    is_dump: bool,
+    format: u32,
     to: &mut dyn Write,
     meter: &ProgressMeter,
 ) -> Result<DataSize> {
-    let format = if is_dump { DUMP_FORMAT } else { FORMAT };
     let bytes = volumes.iter().map(|(_, root)| Ok(measure(root, meter)?.bytes)).sum::<Result<u64>>()?;
     meter.begin("writing the archive", bytes);
     let unwritten = |error| failed("write", Path::new("the backup"), error);
@@ -151,6 +152,7 @@ fn header_of(entry: &Entry) -> io::Result<Header> {
     header.set_mode(entry.mode);
     header.set_uid(entry.uid.into());
     header.set_gid(entry.gid.into());
+    // The pax header has the exact time, also one before 1970.
     header.set_mtime(u64::try_from(entry.modified_seconds).unwrap_or(0));
     header.set_size(0);
     let device = i128::from(entry.device).try_into().map_err(io::Error::other)?;
@@ -181,7 +183,8 @@ fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: WalkedFi
         builder
             .append_pax_extensions(extensions.iter().map(|(key, value)| (key.as_str(), value.as_slice())))?;
     }
-    let (path, mut header) = (below(volume, &entry.path), header_of(&entry)?);
+    let path = below(volume, &entry.path);
+    let mut header = header_of(&entry)?;
     match (file, entry.kind()) {
         (Some(mut file), _) => builder.append_file(path, &mut file),
         (None, FileKind::HardLink) => builder.append_link(&mut header, path, below(volume, &entry.target)),
@@ -222,7 +225,8 @@ pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Progress
     let checked = unpack(&mut source, volumes, meter).and_then(|manifest| {
         // The reader of tar stops after the first of the two empty blocks.
         source.read_exact(&mut [0; TAR_BLOCK_BYTES]).map_err(damaged)?;
-        let (expected, mut rest) = (source.trailer(), Vec::new());
+        let expected = source.trailer();
+        let mut rest = Vec::new();
         source.by_ref().take(TAR_BLOCK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(damaged)?;
         if rest == expected { Ok(manifest) } else { Err(damaged("its checksum does not match")) }
     });
@@ -250,7 +254,7 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
     let mut appliers = Vec::new();
     for (name, root) in volumes {
         let source = counterpart(name, volumes.len(), &manifest.volumes)?.as_bytes();
-        // The second one would be empty afterwards.
+        // Only the first of two volumes with the same source would get its files.
         if appliers.iter().any(|(other, _)| *other == source) {
             return Err(no_counterpart(name, volumes.len(), &manifest.volumes));
         }
@@ -273,15 +277,21 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
     Ok(manifest)
 }
 
-/// The volume in an archive that has the data for one of `wanted` volumes: its own, the only one, or the same one of another
-/// replica or another project.
+/// Chooses which of the volumes `present` in an archive fills the volume `name`: its own, the only one, or the same one of
+/// another replica or another project. `wanted` is the number of volumes that are restored together.
 fn counterpart<'a>(name: &str, wanted: usize, present: &'a [String]) -> Result<&'a str> {
-    let only = present.first().filter(|_| wanted == 1 && present.len() == 1);
+    if let Some(own) = own_volume(name, present) {
+        return Ok(own);
+    }
+    if let ([only], 1) = (present, wanted) {
+        return Ok(only);
+    }
     let of_replicas: Vec<&String> =
         present.iter().filter(|other| differs_in_one_number(name, other)).collect();
-    let of_replica = of_replicas.first().copied().filter(|_| of_replicas.len() == 1);
-    let found = own_volume(name, present).or(only).or(of_replica).or_else(|| of_other_project(name, present));
-    found.map(String::as_str).ok_or_else(|| no_counterpart(name, wanted, present))
+    if let [only] = of_replicas[..] {
+        return Ok(only);
+    }
+    of_other_project(name, present).map(String::as_str).ok_or_else(|| no_counterpart(name, wanted, present))
 }
 
 fn no_counterpart(name: &str, wanted: usize, present: &[String]) -> TransferError {
@@ -345,7 +355,8 @@ fn entry_of(member: &Member) -> io::Result<(Vec<u8>, Entry)> {
     }
     for extension in tar::PaxExtensions::new(&member.pax_records) {
         let extension = extension?;
-        let (key, value) = (extension.key_bytes(), extension.value_bytes());
+        let key = extension.key_bytes();
+        let value = extension.value_bytes();
         if let Some(name) = key.strip_prefix(PLAIN_ATTRIBUTE.as_bytes()) {
             entry.attributes.push(Attribute { name: name.to_vec(), value: value.to_vec() });
         } else if let Some(name) = key.strip_prefix(ENCODED_ATTRIBUTE.as_bytes()) {

@@ -1,4 +1,6 @@
 //! Reads the content of a file in blocks, without its holes.
+//!
+//! Both sides of a copy compute a [`digest`] of each block, so that only the blocks that differ are sent.
 
 use std::fs::File;
 use std::io;
@@ -35,16 +37,24 @@ impl<'a> Blocks<'a> {
             let extent = seek(self.file, SeekFrom::Data(self.offset))
                 .and_then(|start| Ok((start, seek(self.file, SeekFrom::Hole(start))?)));
             match extent {
-                Ok((start, end)) => (self.offset, self.data_end) = (start - start % BLOCK_BYTES as u64, end),
+                Ok((start, end)) => {
+                    self.offset = start - start % BLOCK_BYTES as u64;
+                    self.data_end = end;
+                }
+                // The rest of the file is a hole.
                 Err(Errno::NXIO) => return Ok(None),
                 // The file system does not tell where its holes are.
                 Err(Errno::INVAL | Errno::NOTSUP) => self.data_end = self.size,
                 Err(error) => return Err(error.into()),
             }
         }
-        let (offset, length) = (self.offset, block_length(self.size, self.offset));
+        let offset = self.offset;
+        let length = block_length(self.size, self.offset);
         self.offset += BLOCK_BYTES as u64;
-        Ok((length > 0).then_some((offset, length)))
+        if length == 0 {
+            return Ok(None);
+        }
+        Ok(Some((offset, length)))
     }
 
     /// Reads a block. If the file has shrunk meanwhile, the rest is zeros.
@@ -74,5 +84,9 @@ pub(crate) fn is_zero(data: &[u8]) -> bool {
 
 /// The digest of a block. Zeros have none, as holes have none. Each copy has its own `seed`, so no content can be made to collide.
 pub(crate) fn digest(seed: u64, block: &[u8]) -> Option<u128> {
-    (!is_zero(block)).then(|| XxHash3_128::oneshot_with_seed(seed, block))
+    if is_zero(block) {
+        return None;
+    } // Above 240 bytes, this calls a function that is never inlined. So debug builds use the library's optimised code, which
+    // they would not with the streaming hasher.
+    Some(XxHash3_128::oneshot_with_seed(seed, block))
 }

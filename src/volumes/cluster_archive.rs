@@ -4,6 +4,8 @@
 //! PREFIX/cluster/ID/state-NUMBER-SECONDS.tar.zst.age   a snapshot of the registry, the keys of its secrets, and an index
 //! PREFIX/cluster/ID/file-DIGEST.zst.age                an image or the files of a project, which all states share
 //! ```
+//!
+//! A *state* is one backup of the masters. [`ClusterFolder`] reads and writes the objects, and [`Rotation`] decides which expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -63,15 +65,19 @@ pub struct ClusterFolder {
 }
 
 impl ClusterFolder {
-    /// Finds the newest state at an address. That may go on with the folder of one cluster, and with the name of one state.
+    /// Finds the newest state at the address that a user has typed. Returns its folder and its name. The address is `PREFIX`,
+    /// `PREFIX/cluster/ID`, or that with the name of one state.
     ///
     /// # Errors
     /// There is no state, there are those of several clusters, or the store refuses.
     pub fn find(mut bucket: Bucket, login: String, keys: String) -> Result<(Self, String)> {
-        let (address, meter) = (format!("s3://{}/", bucket.bucket), ProgressMeter::default());
+        let address = format!("s3://{}/", bucket.bucket);
+        let meter = ProgressMeter::default();
         let mut found = BucketObject::new(&bucket, FOLDER, &login, &meter)?.list_below()?;
         let typed = bucket.prefix.clone();
-        if let Some((prefix, rest)) = typed.rsplit_once(&format!("{FOLDER}/")).filter(|_| found.is_empty()) {
+        if let Some((prefix, rest)) = typed.rsplit_once(&format!("{FOLDER}/"))
+            && found.is_empty()
+        {
             prefix.clone_into(&mut bucket.prefix);
             found = BucketObject::new(&bucket, FOLDER, &login, &meter)?.list_below()?;
             found.retain(|key| format!("{key}/").starts_with(rest));
@@ -79,6 +85,7 @@ impl ClusterFolder {
         let states = found.iter().filter_map(|key| key.split_once('/'));
         let states: BTreeSet<_> =
             states.filter_map(|(id, name)| Some((id, parse_state_name(name)?, name))).collect();
+        // The states are sorted, so the map keeps the last one of each cluster.
         let newest: BTreeMap<_, _> =
             states.into_iter().map(|(id, (_, time), name)| (id, (time, name))).collect();
         match Vec::from_iter(&newest)[..] {
@@ -166,19 +173,21 @@ impl ClusterFolder {
         self.upload(name, state.snapshot.len() as u64, &mut write)
     }
 
-    /// Reads a state, unless it is damaged or no key opens it.
-    pub fn get_state(&self, name: &str) -> Result<ClusterState> {
+    /// Reads a state, unless it is damaged. `None` if no key opens it.
+    pub fn get_state(&self, name: &str) -> Result<Option<ClusterState>> {
+        let object = self.object(name)?;
+        let mut encrypted = object.download()?;
+        let Some(mut reader) = encryption::try_decrypt(&self.keys, &mut encrypted)? else { return Ok(None) };
         let mut plain = Vec::new();
-        encryption::decrypt(&self.keys, &mut self.object(name)?.download()?)?
-            .read_to_end(&mut plain)
-            .map_err(|error| failed("read", Path::new(name), error))?;
-        ClusterState::read(&plain).map_err(damaged)
+        reader.read_to_end(&mut plain).map_err(|error| failed("read", Path::new(name), error))?;
+        ClusterState::read(&plain).map(Some).map_err(damaged)
     }
 }
 
 impl ClusterState {
     fn write(&self, to: &mut dyn Write) -> io::Result<()> {
-        let (mut builder, index) = (tar::Builder::new(to), serde_json::to_vec(&self.index)?);
+        let mut builder = tar::Builder::new(to);
+        let index = serde_json::to_vec(&self.index)?;
         for (name, content) in MEMBERS.into_iter().zip([&index, &self.snapshot, &self.secret_keys]) {
             let mut header = tar::Header::new_gnu();
             header.set_size(content.len() as u64);
@@ -190,7 +199,12 @@ impl ClusterState {
 
     fn read(archive: &[u8]) -> io::Result<Self> {
         let mut contents = MEMBERS.map(|_| Vec::new());
-        for (content, member) in contents.iter_mut().zip(tar::Archive::new(archive).entries()?) {
+        let mut archive = tar::Archive::new(archive);
+        let mut members = archive.entries()?;
+        for (content, name) in contents.iter_mut().zip(MEMBERS) {
+            let Some(member) = members.next() else {
+                return Err(io::Error::other(format!("it has no {name}")));
+            };
             member?.read_to_end(content)?;
         }
         let [index, snapshot, secret_keys] = contents;
@@ -204,18 +218,21 @@ fn copy_checked(
     to: &mut dyn Write,
     meter: &ProgressMeter,
 ) -> Result<()> {
-    let (mut hashed, mut block) = (Context::new(&SHA256), vec![0; BLOCK_BYTES]);
+    let mut hashed = Context::new(&SHA256);
+    let mut block = vec![0; BLOCK_BYTES];
     let uncopied = |error| failed("copy", Path::new(&archive.to_string()), error);
     while let count @ 1.. = from.read(&mut block).map_err(uncopied)? {
         hashed.update(&block[..count]);
         to.write_all(&block[..count]).map_err(uncopied)?;
         meter.advance(count as u64)?;
     }
-    let is_whole = hashed.finish().as_ref() == archive.digest;
-    is_whole.then_some(()).ok_or_else(|| TransferError::lasting(format!("the archive {archive} is damaged")))
+    if hashed.finish().as_ref() != archive.digest {
+        return Err(TransferError::lasting(format!("the archive {archive} is damaged")));
+    }
+    Ok(())
 }
 
-/// The number and the time of a state. The number orders them, because a clock may be set back.
+/// The number and the time of a state; `None` for any other object. The number orders states, because a clock may be set back.
 fn parse_state_name(name: &str) -> Option<(u64, Timestamp)> {
     let stem = name.strip_prefix("state-")?.strip_suffix(ENCRYPTED_SUFFIX)?.strip_suffix(".tar")?;
     let (number, seconds) = stem.split_once('-')?;
@@ -244,20 +261,27 @@ impl Rotation {
         let states: BTreeMap<_, _> =
             present.iter().filter_map(|name| Some((parse_state_name(name)?, name))).collect();
         let (last, last_time) = states.keys().next_back().copied().unwrap_or_default();
-        let (number, seconds) = (last.saturating_add(1), |time: Timestamp| time.nanos() / NANOS_PER_SECOND);
+        let number = last.saturating_add(1);
+        let seconds = |time: Timestamp| time.nanos() / NANOS_PER_SECOND;
         // After a restore, or a crash of the leader, the record lacks the last states.
         let is_recorded = schedule.last.time.is_some_and(|time| seconds(time.0) == seconds(last_time));
-        let last_use = |name| schedule.last.files.get(name).copied().filter(|_| is_recorded).unwrap_or(last);
+        let last_use = |name| match schedule.last.files.get(name) {
+            Some(number) if is_recorded => *number,
+            // Without a record, any present state may need the file.
+            _ => last,
+        };
         let earlier = present
             .iter()
             .filter(|name| name.starts_with(FILE_PREFIX))
             .map(|name| (name.clone(), last_use(name)));
         let files: BTreeMap<_, _> =
             earlier.chain(new.files.values().map(|name| (name.clone(), number))).collect();
+        // The retention rule gets the newest state first. That is the new one, which always stays.
         let times: Vec<Timestamp> =
             [now].into_iter().chain(states.keys().rev().map(|(_, time)| *time)).collect();
         let stays = schedule.keep.kept(&times, &schedule.time_zone).into_iter().skip(1);
-        let (mut expired, mut oldest) = (Vec::new(), number);
+        let mut expired = Vec::new();
+        let mut oldest = number;
         for ((&(own, _), &name), stays) in states.iter().rev().zip(stays) {
             if stays { oldest = own } else { expired.push(name.clone()) }
         }
@@ -285,17 +309,17 @@ mod tests {
     #[test]
     fn each_state_that_stays_keeps_its_files_through_crashes_and_changes_of_the_clock() {
         for seed in 0..200 {
-            let (mut rng, mut schedule, mut seconds) = (Rng::new(seed), schedule(), 1_800_000_000);
+            let mut rng = Rng::new(seed);
+            let mut schedule = schedule();
+            let mut seconds = 1_800_000_000;
             // Each object with the files that it needs.
             let mut folder = BTreeMap::from([("notes.txt".to_owned(), Vec::new())]);
             for round in 0..60 {
                 let mut draw = |limit: u64| if round < 40 { rng.bits() % limit } else { limit - 1 };
                 seconds += i64::try_from(draw(200_000)).expect("small") - 50_000;
                 let files = [draw(8), draw(8)].map(|one| (one.to_string(), format!("file-{one}"))).into();
-                let (index, now) = (
-                    StateIndex { bucket: schedule.last.bucket.clone(), files },
-                    Timestamp::from_nanos(seconds * NANOS_PER_SECOND),
-                );
+                let index = StateIndex { bucket: schedule.last.bucket.clone(), files };
+                let now = Timestamp::from_nanos(seconds * NANOS_PER_SECOND);
                 let rotation = Rotation::new(&Vec::from_iter(folder.keys().cloned()), &index, &schedule, now);
                 folder.extend(index.files.values().map(|name| (name.clone(), Vec::new())));
                 folder.insert(rotation.name.clone(), index.files.into_values().collect());
@@ -326,5 +350,19 @@ mod tests {
             .map(|mut from| copy_checked(archive, &mut from, &mut io::sink(), &meter).is_ok());
         assert_eq!(copies, [true, false, false]);
         assert_eq!(meter.read().bytes, 14);
+    }
+
+    #[test]
+    fn a_state_without_all_its_members_is_damaged() {
+        let index = StateIndex { bucket: schedule().last.bucket, files: BTreeMap::new() };
+        let state = ClusterState { index, snapshot: vec![1], secret_keys: vec![2] };
+        let mut bytes = Vec::new();
+        state.write(&mut bytes).expect("written");
+        assert!(ClusterState::read(&bytes).is_ok_and(|read| read == state));
+        // Each member has a header and one block.
+        for (kept, missing) in [(1, MEMBERS[1]), (2, MEMBERS[2])] {
+            let read = ClusterState::read(&bytes[..kept * 1024]);
+            assert!(read.is_err_and(|error| error.to_string().contains(missing)), "{missing}");
+        }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Metadata counts only while its data directory exists. So the metadata of a place is written while that directory is
 //! absent, and one rename then brings files and metadata together.
+//!
+//! A *copy* is the files of a volume on this machine. Its [`Place`] has the data directory, and a private workspace with the
+//! metadata, which says which version of the volume the files are.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,16 +17,17 @@ use mesita_api::volume_orders::TransferError;
 use mesita_base::time::Timestamp;
 use mesita_os::files::{self, private_directory, sync_directory, write_private};
 
+use crate::error::exists;
 use crate::place::REPLACED;
 use crate::walk::Walk;
-use crate::{Place, ProgressMeter, Result, failed};
+use crate::{IfMissing, Place, ProgressMeter, Result, failed};
 
 const METADATA: &str = "copy.json";
 /// The mode that engines and agents give to a new volume.
 const EMPTY_VOLUME_MODE: u32 = 0o755;
 
 impl Place {
-    /// Waits until no other work changes the copies of this volume. Such work is short, unlike that of [`Self::claim`].
+    /// Waits until no other work changes the copies of this volume. Such work is short, unlike that of [`Self::lock_for`].
     /// `None` if this user may not write here.
     ///
     /// # Errors
@@ -41,10 +45,10 @@ impl Place {
     /// # Errors
     /// The system does not say.
     pub fn exists(&self) -> Result<bool> {
-        self.data.try_exists().map_err(|error| failed("read", &self.data, error))
+        exists(&self.data)
     }
 
-    /// What the copy here knows of itself.
+    /// The metadata of the copy here. `None` if it has none, or if there is no copy.
     ///
     /// # Errors
     /// The file cannot be read, or is damaged.
@@ -63,7 +67,7 @@ impl Place {
         }
     }
 
-    /// Replaces that.
+    /// Replaces the metadata.
     ///
     /// # Errors
     /// The workspace cannot be written.
@@ -83,7 +87,10 @@ impl Place {
                 .and_then(|()| self.sync_parent())
                 .map_err(|error| failed("replace", &self.data, error))?,
         }
-        metadata.map_or_else(|| self.remove_metadata(), |metadata| self.write_metadata(metadata))
+        match metadata {
+            Some(metadata) => self.write_metadata(metadata),
+            None => self.remove_metadata(),
+        }
     }
 
     /// Moves the copy to a place that has no files, on the same file system.
@@ -99,22 +106,23 @@ impl Place {
         self.remove_metadata()
     }
 
-    /// Removes metadata that has lost its directory. With `creates`, also makes an empty directory, which an engine expects.
+    /// Cleans up after a crash or a move that has left no data directory: brings replaced data back, or removes the stale
+    /// metadata. An engine expects the directory of its volume, so it needs [`IfMissing::Create`].
     ///
     /// # Errors
     /// The system refuses.
-    pub fn repair(&self, creates: bool) -> Result<()> {
+    pub fn repair(&self, if_missing: IfMissing) -> Result<()> {
         if self.exists()? {
             return Ok(());
         }
-        // The node of a released version has crashed between the two renames of an installation.
+        // The node of an earlier version has crashed between the two renames of an installation.
         let replaced = self.workspace.join(REPLACED);
-        if replaced.exists() {
+        if exists(&replaced)? {
             return fs::rename(&replaced, &self.data).map_err(|error| failed("move", &replaced, error));
         }
         self.remove_metadata()?;
-        if !creates {
-            // That fails while a transfer has files there.
+        if if_missing == IfMissing::Leave {
+            // This only tidies up, and fails while a transfer has files there.
             let _ = fs::remove_dir(&self.workspace);
             return Ok(());
         }
@@ -127,7 +135,9 @@ impl Place {
     /// # Errors
     /// One cannot be read, or the meter was cancelled.
     pub fn contents(&self, meter: &ProgressMeter) -> Result<CopyContents> {
-        let (mut walk, mut bytes, mut newest) = (Walk::new(&self.data), 0, 0);
+        let mut walk = Walk::new(&self.data);
+        let mut bytes = 0;
+        let mut newest = 0;
         meter.begin("counting", 0);
         while let Some(found) = walk.next(|_| false)? {
             meter.advance(found.bytes)?;
@@ -142,7 +152,7 @@ impl Place {
 
     fn remove_metadata(&self) -> Result<()> {
         let path = self.workspace.join(METADATA);
-        if !path.exists() {
+        if !exists(&path)? {
             return Ok(());
         }
         files::remove(&path)

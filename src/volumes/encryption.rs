@@ -46,6 +46,7 @@ pub fn encrypt<T>(
     to: &mut dyn Write,
     produce: impl FnOnce(&mut dyn Write) -> Result<T>,
 ) -> Result<u64> {
+    // One error stands for all malformed lines, and repeats none: a user may have given a private key.
     let keys: Option<Vec<Recipient>> = key_lines(recipients).map(|line| line.parse().ok()).collect();
     let encryptor = keys.and_then(|keys| Encryptor::with_recipients(keys.iter().map(|key| key as _)).ok());
     let encryptor = encryptor.ok_or_else(|| {
@@ -70,22 +71,27 @@ pub fn encrypt<T>(
 /// # Errors
 /// No key fits, the beginning is damaged, or `from` has failed.
 pub fn decrypt<'a>(identities: &str, from: &'a mut dyn Read) -> Result<impl Read + use<'a>> {
+    try_decrypt(identities, from)?.ok_or_else(wrong_key)
+}
+
+/// Like [`decrypt`], but returns `None` if no key fits.
+pub(crate) fn try_decrypt<'a>(
+    identities: &str,
+    from: &'a mut dyn Read,
+) -> Result<Option<impl Read + use<'a>>> {
+    // A malformed key must not keep the others from opening a backup. If none opens it, that is the error.
     let keys: Vec<Identity> = key_lines(identities).filter_map(|line| line.parse().ok()).collect();
     let opened = Decryptor::new_buffered(io::BufReader::with_capacity(BLOCK_BYTES, from));
-    let opened =
-        opened.and_then(|file| file.decrypt(keys.iter().map(|key| key as _))).map_err(
-            |error| match error {
-                DecryptError::Io(error) => unreadable(error),
-                DecryptError::NoMatchingKeys => wrong_key(),
-                _ => damaged("it does not begin as a file of age"),
-            },
-        )?;
-    Ok(CheckedReader(zstd::Decoder::new(opened).map_err(unreadable)?))
+    match opened.and_then(|file| file.decrypt(keys.iter().map(|key| key as _))) {
+        Ok(compressed) => Ok(Some(CheckedReader(zstd::Decoder::new(compressed).map_err(unreadable)?))),
+        Err(DecryptError::NoMatchingKeys) => Ok(None),
+        Err(DecryptError::Io(error)) => Err(unreadable(error)),
+        Err(_) => Err(damaged("it does not begin as a file of age")),
+    }
 }
 
 /// The error of [`decrypt`] if no key fits.
-#[must_use]
-pub fn wrong_key() -> TransferError {
+fn wrong_key() -> TransferError {
     TransferError::lasting(format!(
         "no key of the cluster opens the backup; give its recovery key to `mesita secret set {RECOVERY_KEY_SECRET}`. If you have, that is another key, or the backup is damaged"
     ))
@@ -98,6 +104,7 @@ fn unreadable(error: io::Error) -> TransferError {
     if is_of_source { failed("read", Path::new("the backup"), error) } else { damaged(error) }
 }
 
+/// Passes each error of its reader through [`unreadable`].
 struct CheckedReader<R>(R);
 
 impl<R: Read> Read for CheckedReader<R> {
@@ -130,7 +137,8 @@ mod tests {
 
     /// Writes the archive of a volume with a row, and with noise for several chunks of age.
     fn write(recipients: &str, to: &mut dyn Write) -> Result<u64> {
-        let (folder, mut rng) = (tempfile::tempdir().expect("a directory"), Rng::new(1));
+        let folder = tempfile::tempdir().expect("a directory");
+        let mut rng = Rng::new(1);
         let noise: Vec<u8> = (0..18_000).flat_map(|_| rng.bits().to_le_bytes()).collect();
         std::fs::write(folder.path().join("customers"), [b"Ada Lovelace".repeat(50_000), noise].concat())
             .expect("written");
@@ -203,7 +211,8 @@ mod tests {
 
     #[test]
     fn nothing_is_written_unless_all_keys_are_right_and_a_full_store_is_an_error() {
-        let ((key, public), mut bytes) = (generate_key(), Vec::new());
+        let (key, public) = generate_key();
+        let mut bytes = Vec::new();
         for recipients in [String::new(), format!("{public}\n{key}"), format!("{public}\n{}", &public[..40])]
         {
             let error = write(&recipients, &mut bytes).expect_err("refused");

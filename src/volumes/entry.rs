@@ -1,4 +1,4 @@
-//! What is copied of a file beside its content.
+//! The metadata of a file that a copy or an archive preserves, and functions on the paths within a volume.
 
 use std::cmp::Ordering;
 use std::ffi::OsStr;
@@ -60,10 +60,10 @@ pub(crate) struct Entry {
     /// Whether the file has holes. File systems differ in that, so no comparison looks at it.
     #[prost(bool, tag = "12")]
     pub(crate) is_sparse: bool,
-    /// The inode and the time of its last change, if the content cannot change without them. In a listing of the
-    /// receiver, it only says that the file was read.
+    /// In the sender's record of what it has sent: the inode number and the ctime, or nothing if the content could change
+    /// without them. In a listing of the receiver: any byte if the file was read, so that its digests follow.
     #[prost(bytes = "vec", tag = "13")]
-    pub(crate) stamp: Vec<u8>,
+    pub(crate) change_token: Vec<u8>,
 }
 
 /// An extended attribute.
@@ -76,7 +76,7 @@ pub(crate) struct Attribute {
 }
 
 impl Entry {
-    /// Whether another entry describes the same file. Some file systems store times only in whole seconds.
+    /// Whether another entry describes the same file. It ignores nanoseconds, which some file systems do not store.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         let owner = |one: &Self| (one.mode, one.uid, one.gid, one.modified_seconds);
         self.can_become(other)

@@ -1,4 +1,6 @@
 //! Turns errors of the system, and panics, into sentences for the user.
+//!
+//! A *lasting* [`TransferError`] stays until a user acts. After a *passing* one, the leader tries again.
 
 use std::io;
 use std::path::Path;
@@ -39,4 +41,39 @@ pub(crate) fn crashed<T>(error: tokio::task::JoinError) -> Result<T> {
 /// The error for a record that does not belong where it is.
 pub(crate) fn unexpected() -> TransferError {
     TransferError::passing("the other node sent unexpected data")
+}
+
+/// Whether a path exists. Unlike [`Path::exists`], it does not take a failing disk for a missing file.
+pub(crate) fn exists(path: &Path) -> Result<bool> {
+    path.try_exists().map_err(|error| failed("read", path, error))
+}
+
+/// The outcome of some work and of the clean-up after it. If both fail, the user needs both reasons: a service may still
+/// be locked or paused.
+pub(crate) fn with_cleanup<T>(work: Result<T>, cleanup: Result<()>) -> Result<T> {
+    let Err(second) = cleanup else { return work };
+    // If the leader has given the work up, only the log shows this.
+    tracing::warn!(error = %second, "the clean-up after work on a volume has failed");
+    let Err(mut first) = work else { return Err(second) };
+    if first != second {
+        first.reason += &format!("; after that, {second}");
+    }
+    Err(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_clean_up_is_reported_even_after_another_failure() {
+        let copy = || Err::<(), _>(TransferError::passing("the copy differs"));
+        let hook = || Err(TransferError::lasting("the hook `unlock` has failed"));
+        let both = TransferError::passing("the copy differs; after that, the hook `unlock` has failed");
+        assert_eq!(with_cleanup(copy(), hook()), Err(both));
+        assert_eq!(with_cleanup(copy(), copy()), copy());
+        assert_eq!(with_cleanup(copy(), Ok(())), copy());
+        assert_eq!(with_cleanup(Ok(()), hook()), hook());
+        assert_eq!(with_cleanup(Ok(7), Ok(())), Ok(7));
+    }
 }

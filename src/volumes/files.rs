@@ -1,4 +1,6 @@
 //! Carries the archives of backups over links, and keeps them in directories. All functions block.
+//!
+//! A [`Link`] is a connection to another node or to a client. An archive travels on it as `Block` records and one `End`.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -21,16 +23,18 @@ use crate::{Result, failed};
 pub fn send<T>(mut link: Link, produce: impl FnOnce(&mut dyn Write) -> Result<T>) -> Result<T> {
     let outcome = produce(&mut Outgoing(&mut link.writer))?;
     link.writer.send(&Record::End)?;
-    link.reader.expect_done().map(|()| outcome)
+    link.reader.expect_done()?;
+    Ok(outcome)
 }
 
-/// Lets `consume` read what [`send`] sends. It sees the end only if that is the regular one.
+/// Lets `consume` read what [`send`] sends. A broken link is an error for it, and never the end of the data.
 ///
 /// # Errors
 /// As for [`send`].
 pub fn receive<T>(mut link: Link, consume: impl FnOnce(&mut dyn Read) -> Result<T>) -> Result<T> {
     let outcome = consume(&mut Incoming { reader: &mut link.reader, rest: Some(Bytes::new()) })?;
-    link.writer.send(&Record::Done).map(|()| outcome)
+    link.writer.send(&Record::Done)?;
+    Ok(outcome)
 }
 
 /// Creates a file that only its owner can read, and its missing directories. It gets its name when it is complete and on the disk.
@@ -55,7 +59,8 @@ pub fn create<T>(path: &Path, produce: impl FnOnce(&mut dyn Write) -> Result<T>)
     })?;
     draft.as_file().sync_all().map_err(unwritten)?;
     draft.persist(path).map_err(|error| unwritten(error.error))?;
-    sync_directory(directory).map_err(unwritten).map(|()| outcome)
+    sync_directory(directory).map_err(unwritten)?;
+    Ok(outcome)
 }
 
 /// Opens a file for reading.
@@ -71,7 +76,8 @@ pub fn open(path: &Path) -> Result<File> {
 /// # Errors
 /// The system refuses.
 pub fn remove(path: &Path) -> Result<()> {
-    remove_file(&partial(path)).and_then(|()| remove_file(path))
+    remove_file(&partial(path))?;
+    remove_file(path)
 }
 
 /// Copies all bytes.
@@ -93,6 +99,7 @@ fn partial(path: &Path) -> std::path::PathBuf {
     name.into()
 }
 
+/// A file whose writes fail before the disk is full.
 struct SpaceCheckedFile<'a> {
     file: &'a File,
     path: &'a Path,

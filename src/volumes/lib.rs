@@ -45,7 +45,7 @@ mod write_back;
 pub use directories::remove_tree;
 pub use error::{Result, blocking, failed};
 pub use meter::ProgressMeter;
-pub use place::{Place, Staging};
+pub use place::{IfMissing, Place, Staging, UnknownFiles};
 pub use receive::receive;
 pub use send::{SentFiles, copy_final, copy_live};
 pub use walk::measure;

@@ -1,4 +1,7 @@
 //! Lets a thread that blocks on files talk through an asynchronous connection. An error of one side becomes that of the other.
+//!
+//! The connection carries *chunks*: a length of four bytes, and that many bytes of records. An empty chunk announces an error,
+//! which follows as JSON.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -44,11 +47,13 @@ pub async fn run<T: Send + 'static>(
     let (mut from_peer, mut to_peer) = tokio::io::split(connection);
     let (arrived, mut incoming) = mpsc::channel(QUEUED_CHUNKS);
     let (outgoing, mut queued) = mpsc::channel::<Vec<u8>>(QUEUED_CHUNKS);
+    // Why the connection has ended. The thread gets this error when it finds a channel closed.
     let end: Arc<OnceLock<TransferError>> = Arc::default();
     let why = |end: Arc<OnceLock<TransferError>>| {
         move || end.get().cloned().unwrap_or_else(|| broken("it was given up"))
     };
-    let (of_reader, of_writer) = (why(Arc::clone(&end)), why(Arc::clone(&end)));
+    let of_reader = why(Arc::clone(&end));
+    let of_writer = why(Arc::clone(&end));
     let link = Link {
         reader: RecordReader::new(Box::new(move || incoming.blocking_recv().ok_or_else(&of_reader))),
         writer: RecordWriter::new(Box::new(move |chunk| {
@@ -74,6 +79,7 @@ pub async fn run<T: Send + 'static>(
         written = writing => Some(written),
     };
     if let Some(Ok(())) = written {
+        // The work has dropped its link, and all that it wrote is sent.
         let outcome = (&mut working).await.unwrap_or_else(crashed);
         let closing =
             async { tokio::join!(close(&mut to_peer, outcome.as_ref().err().cloned()), &mut reading) };
@@ -87,6 +93,7 @@ pub async fn run<T: Send + 'static>(
             end.get_or_init(|| broken(error));
         }
     }
+    // The connection has ended first. Closing the channels wakes the thread.
     drop(reading);
     drop((arrived, queued, from_peer, to_peer));
     working.await.unwrap_or_else(crashed)
@@ -166,7 +173,10 @@ pub fn as_streams(connection: Connection) -> (SessionStream, impl FnOnce(Session
     let (from, mut to) = tokio::io::split(connection);
     let pieces = stream::try_unfold(from, |mut from| async move {
         let mut piece = Vec::with_capacity(PIPE_BYTES / 4);
-        Ok((from.read_buf(&mut piece).await? > 0).then(|| (Bytes::from(piece), from)))
+        if from.read_buf(&mut piece).await? == 0 {
+            return Ok(None);
+        }
+        Ok(Some((Bytes::from(piece), from)))
     });
     let write = move |mut input: SessionStream| {
         tokio::spawn(async move {
@@ -174,7 +184,7 @@ pub fn as_streams(connection: Connection) -> (SessionStream, impl FnOnce(Session
                 to.write_all(&piece).await?;
                 to.flush().await?;
             }
-            // The records tell the other side whether this is the regular end.
+            // After an error of the input or of a write, the other side misses the record `End`, and reports that.
             to.shutdown().await
         });
     };

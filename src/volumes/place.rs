@@ -2,6 +2,10 @@
 //!
 //! The copy grows in a workspace on the same file system. A file there records the epoch of the last order and how far it came,
 //! so that a repeated order changes nothing, and an earlier one is refused.
+//!
+//! An *order* is a request of the leader. Its *epoch* is a fencing token, which rises with each attempt of a transfer.
+//! An attempt calls [`Place::lock_for`], fills the directory of [`Staging::open`], and calls [`Staging::seal`] and
+//! [`Staging::install`]. [`Place::discard`] cleans up after it, whether it has succeeded or not.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,13 +16,16 @@ use mesita_api::volume_orders::TransferError;
 use mesita_os::files::{private_directory, private_options, sync_directory, write_private};
 use serde::{Deserialize, Serialize};
 
+use crate::error::exists;
 use crate::walk::InodeTime;
 use crate::{Result, failed, remove_tree};
 
 const STATE: &str = "state.json";
+/// The directory of the new copy, in the workspace.
 const INCOMING: &str = "incoming";
+/// The directory to which an installation moves the earlier data, in the workspace.
 pub(crate) const REPLACED: &str = "replaced";
-/// The directory of a dump: the only entry of its volume in an archive, and in the workspace while it is loaded.
+/// The directory of a database dump. It is the only entry of its volume in an archive, and moves to the workspace to be loaded.
 pub(crate) const DUMP: &str = "dump";
 
 /// Where a volume is, or will be, on this machine.
@@ -30,6 +37,25 @@ pub struct Place {
     pub workspace: PathBuf,
 }
 
+/// What to do about a volume that does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfMissing {
+    /// Create an empty one.
+    Create,
+    /// Leave it missing.
+    Leave,
+}
+
+/// What a new copy does about files in its volume that have no metadata of mesita.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnknownFiles {
+    /// It takes their place.
+    Replace,
+    /// It fails, because another program may own them.
+    Refuse,
+}
+
+/// How far the attempt of an epoch has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Stage {
@@ -55,15 +81,22 @@ pub struct Staging {
     lock: File,
 }
 
+impl UnknownFiles {
+    /// The choice for a volume. `replaces` names those that the cluster knows on this machine.
+    pub(crate) fn of(volume: &str, replaces: &[String]) -> Self {
+        if replaces.iter().any(|known| known == volume) { Self::Replace } else { Self::Refuse }
+    }
+}
+
 impl Place {
     /// Waits until no other work uses the workspace, and takes it for an order. All functions here block.
     ///
     /// # Errors
     /// A later order has been there, or the workspace cannot be written.
-    pub fn claim(&self, epoch: u64) -> Result<Staging> {
+    pub fn lock_for(&self, epoch: u64) -> Result<Staging> {
         let mut staging = self.lock()?;
         if staging.state.epoch > epoch
-            || (staging.state.epoch, staging.state.stage) == (epoch, Stage::Discarded)
+            || (staging.state.epoch == epoch && staging.state.stage == Stage::Discarded)
         {
             let file = self.workspace.join(STATE);
             return Err(TransferError::lasting(format!("{} says that this attempt is over", file.display())));
@@ -79,22 +112,13 @@ impl Place {
     /// # Errors
     /// A file cannot be removed.
     pub fn discard(&self, epoch: u64) -> Result<()> {
-        if !self.workspace.exists() {
-            return Ok(());
+        match self.workspace.try_exists() {
+            Ok(true) => self.lock()?.discard(epoch),
+            Ok(false) => Ok(()),
+            // No order can have written where this user may not look.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            Err(error) => Err(failed("read", &self.workspace, error)),
         }
-        let mut staging = self.lock()?;
-        if staging.state.epoch > epoch {
-            return Ok(());
-        }
-        let is_installed = staging.is_installed();
-        let state = State { epoch, stage: if is_installed { Stage::Installed } else { Stage::Discarded } };
-        staging.remove(DUMP)?;
-        // A full disk may have no room for the record. A sealed copy must not vanish without it: it would count as installed.
-        if staging.state.stage == Stage::Receiving {
-            staging.remove(INCOMING)?;
-        }
-        staging.record(state)?;
-        [INCOMING, REPLACED].into_iter().try_for_each(|name| staging.remove(name))
     }
 
     /// Like [`Self::discard`], for a snapshot, whose data goes, too.
@@ -103,13 +127,15 @@ impl Place {
     /// A file cannot be removed.
     pub fn discard_with_data(&self, epoch: u64) -> Result<()> {
         self.discard(epoch)?;
-        match self.workspace.exists().then(|| self.lock()).transpose()? {
-            Some(mut staging) if staging.state.epoch <= epoch => {
-                staging.record(State { epoch, stage: Stage::Discarded })?;
-                remove_tree(&self.data).map_err(|error| failed("remove", &self.data, error))
-            }
-            _ => Ok(()),
+        if !exists(&self.workspace)? {
+            return Ok(());
         }
+        let mut staging = self.lock()?;
+        if staging.state.epoch > epoch {
+            return Ok(());
+        }
+        staging.record(State { epoch, stage: Stage::Discarded })?;
+        remove_tree(&self.data).map_err(|error| failed("remove", &self.data, error))
     }
 
     /// Whether the volume has no files.
@@ -135,7 +161,7 @@ impl Place {
             };
             // A crash came between the two renames of an installation.
             let replaced = self.workspace.join(REPLACED);
-            if replaced.exists() && !self.data.exists() {
+            if !self.data.try_exists()? && replaced.try_exists()? {
                 fs::rename(replaced, &self.data)?;
             }
             io::Result::Ok(Staging { place: self.clone(), state, lock })
@@ -146,9 +172,16 @@ impl Place {
 
 impl Staging {
     /// Whether the copy of this order is the volume by now.
-    #[must_use]
-    pub fn is_installed(&self) -> bool {
-        self.state.stage == Stage::Installed || self.state.stage == Stage::Sealed && !self.incoming().exists()
+    ///
+    /// # Errors
+    /// The workspace cannot be read.
+    pub fn is_installed(&self) -> Result<bool> {
+        match self.state.stage {
+            Stage::Installed => Ok(true),
+            // A crash may have come between the rename and its record.
+            Stage::Sealed => Ok(!exists(&self.incoming())?),
+            Stage::Receiving | Stage::Discarded => Ok(false),
+        }
     }
 
     /// Whether the copy of this order is complete.
@@ -163,12 +196,12 @@ impl Staging {
         self.place.workspace.join(INCOMING)
     }
 
-    /// Prepares that directory for changes. It keeps the files of an earlier attempt, unless it should be `empty`.
+    /// Prepares the directory of the copy for changes, and returns it. It keeps the files of an earlier attempt.
     ///
     /// # Errors
-    /// The volume has files without a stamp and `may_replace` is false, or the workspace cannot be written.
-    pub fn open(&mut self, may_replace: bool, empty: bool) -> Result<PathBuf> {
-        if !may_replace && !self.place.is_empty()? && self.place.metadata()?.is_none() {
+    /// The volume has unknown files that must stay, or the workspace cannot be written.
+    pub fn open(&mut self, unknown: UnknownFiles) -> Result<PathBuf> {
+        if unknown == UnknownFiles::Refuse && !self.place.is_empty()? && self.place.metadata()?.is_none() {
             return Err(TransferError::lasting(format!(
                 "{} has files that the cluster does not know; if they are not needed, remove that volume there",
                 self.place.data.display()
@@ -177,11 +210,16 @@ impl Staging {
         if self.state.stage != Stage::Receiving {
             self.record(State { stage: Stage::Receiving, ..self.state })?;
         }
-        if empty {
-            self.remove(INCOMING)?;
-        }
         let incoming = self.incoming();
         fs::create_dir_all(&incoming).map_err(|error| failed("create", &incoming, error))?;
+        Ok(incoming)
+    }
+
+    /// Like [`Self::open`], but removes the files of an earlier attempt.
+    pub(crate) fn open_empty(&mut self, unknown: UnknownFiles) -> Result<PathBuf> {
+        let incoming = self.open(unknown)?;
+        self.remove(INCOMING)?;
+        fs::create_dir(&incoming).map_err(|error| failed("create", &incoming, error))?;
         Ok(incoming)
     }
 
@@ -190,9 +228,8 @@ impl Staging {
     pub(crate) fn take_dump(&self) -> Result<PathBuf> {
         self.remove(DUMP)?;
         let path = self.place.workspace.join(DUMP);
-        fs::rename(self.incoming().join(DUMP), &path)
-            .map_err(|error| failed("create", &path, error))
-            .map(|()| path)
+        fs::rename(self.incoming().join(DUMP), &path).map_err(|error| failed("create", &path, error))?;
+        Ok(path)
     }
 
     /// A private directory that [`Place::discard`] removes.
@@ -218,6 +255,7 @@ impl Staging {
 
     /// Sets [`Self::compared_at`] to now. The clock of the file system may differ from that of the machine, and be coarser.
     pub(crate) fn note_comparison(&self) -> Result<()> {
+        // Any change of the mtime sets the ctime to the present.
         let touched = self.lock.set_modified(std::time::UNIX_EPOCH);
         touched.map_err(|error| failed("write to", &self.place.workspace, error))
     }
@@ -230,8 +268,8 @@ impl Staging {
         self.record(State { stage: Stage::Sealed, ..self.state })
     }
 
-    /// Makes the complete copy the volume. [`Place::discard`] removes the earlier data, which may take long. So only a snapshot
-    /// may still have some: a copy of a volume must be set aside first.
+    /// Makes the complete copy the volume. Earlier data moves into the workspace, where [`Place::discard`] removes it. So the
+    /// caller must first move away data that should be kept.
     ///
     /// # Errors
     /// The copy is not complete, or the system refuses.
@@ -244,11 +282,11 @@ impl Staging {
         }
         let Place { data, workspace } = &self.place;
         let parent = data.parent().unwrap_or_else(|| Path::new("/"));
-        if !self.is_installed() {
+        if !self.is_installed()? {
             self.remove(REPLACED)?;
             let renaming = || {
                 fs::create_dir_all(parent)?;
-                if data.exists() {
+                if data.try_exists()? {
                     fs::rename(data, workspace.join(REPLACED))?;
                 }
                 fs::rename(self.incoming(), data)
@@ -257,6 +295,22 @@ impl Staging {
         }
         sync_directory(parent).map_err(|error| failed("write", parent, error))?;
         self.record(State { stage: Stage::Installed, ..self.state })
+    }
+
+    fn discard(&mut self, epoch: u64) -> Result<()> {
+        if self.state.epoch > epoch {
+            return Ok(());
+        }
+        let is_installed = self.state.epoch == epoch && self.is_installed()?;
+        let stage = if is_installed { Stage::Installed } else { Stage::Discarded };
+        self.remove(DUMP)?;
+        // A full disk may have no room for the record. A sealed copy must not vanish without it: it would count as installed.
+        if self.state.stage == Stage::Receiving {
+            self.remove(INCOMING)?;
+        }
+        self.record(State { epoch, stage })?;
+        self.remove(INCOMING)?;
+        self.remove(REPLACED)
     }
 
     fn remove(&self, name: &str) -> Result<()> {
@@ -271,5 +325,64 @@ impl Staging {
         written.map_err(|error| failed("write to", &self.place.workspace, error))?;
         self.state = state;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place_in(folder: &Path) -> Place {
+        Place { data: folder.join("data"), workspace: folder.join("work") }
+    }
+
+    fn sealed(place: &Place, epoch: u64) -> Staging {
+        let mut staging = place.lock_for(epoch).unwrap();
+        staging.open(UnknownFiles::Replace).unwrap();
+        staging.seal().unwrap();
+        staging
+    }
+
+    /// Makes `stat` fail for a path, as a bad disk does.
+    fn break_path(path: &Path) {
+        remove_tree(path).unwrap();
+        std::os::unix::fs::symlink(path, path).unwrap();
+    }
+
+    #[test]
+    fn a_discarded_attempt_does_not_inherit_the_success_of_an_earlier_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let place = place_in(folder.path());
+        sealed(&place, 1).install().unwrap();
+        place.discard(1).unwrap();
+        assert_eq!(place.lock_for(1).unwrap().is_installed(), Ok(true));
+        place.discard(2).unwrap();
+        assert!(place.lock_for(2).is_err_and(|error| error.reason.contains("this attempt is over")));
+    }
+
+    #[test]
+    fn a_copy_that_cannot_be_read_does_not_count_as_installed() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut staging = sealed(&place_in(folder.path()), 1);
+        break_path(&staging.incoming());
+        assert!(staging.install().unwrap_err().reason.contains("cannot read"));
+    }
+
+    #[test]
+    fn a_workspace_that_cannot_be_read_does_not_count_as_discarded() {
+        let folder = tempfile::tempdir().unwrap();
+        let place = place_in(folder.path());
+        break_path(&place.workspace);
+        assert!(place.discard(1).is_err());
+    }
+
+    #[test]
+    fn no_empty_volume_stands_in_for_replaced_data_that_cannot_be_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let place = place_in(folder.path());
+        fs::create_dir(&place.workspace).unwrap();
+        break_path(&place.workspace.join(REPLACED));
+        assert!(place.repair(IfMissing::Create).is_err());
+        assert!(!place.data.exists());
     }
 }

@@ -11,7 +11,7 @@ use crate::Result;
 use crate::blocks::BLOCK_BYTES;
 use crate::walk::{Walk, WalkedFile};
 
-/// Entries that are described before their turn. Each may hold a file open.
+/// Entries that are read ahead of the caller. Each may hold a file open.
 const QUEUED_ENTRIES: usize = 16;
 
 pub(crate) struct ReadAhead {
@@ -24,12 +24,14 @@ impl ReadAhead {
         Self { walk: Walk::new(root), queue: VecDeque::new() }
     }
 
-    /// As [`Walk::next`], but `opens` is asked earlier.
+    /// The next entry. `opens` says which regular files the caller will read; it is asked when an entry joins the queue.
     pub(crate) fn next(&mut self, opens: impl Fn(&WalkedFile) -> bool) -> Result<Option<WalkedFile>> {
         while self.queue.len() < QUEUED_ENTRIES
             && let Some(found) = self.walk.next(&opens)?
         {
-            found.file.iter().for_each(|file| read_ahead(file, BLOCK_BYTES));
+            if let Some(file) = &found.file {
+                read_ahead(file, BLOCK_BYTES);
+            }
             self.queue.push_back(found);
         }
         Ok(self.queue.pop_front())

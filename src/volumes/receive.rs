@@ -1,4 +1,8 @@
-//! The receiving side of a copy.
+//! The receiving side of a copy of a volume. It answers the sender's requests in a staging directory beside the volume.
+//!
+//! A *listing* tells the sender which files are here, with digests of their blocks. A *pass* is the sender's stream of changes.
+//! The sender alternates between both until the trees are equal, and then asks for `Install`. The *epoch* is the fencing token
+//! of the attempt.
 
 use std::path::Path;
 
@@ -13,41 +17,42 @@ use crate::read_ahead::ReadAhead;
 use crate::records::{Record, RecordReader, RecordWriter};
 use crate::walk::InodeTime;
 use crate::write_back::WriteBack;
-use crate::{Place, ProgressMeter, Result, Staging, failed};
+use crate::{Place, ProgressMeter, Result, Staging, UnknownFiles, failed};
 
 /// Receives a copy for the order with this epoch, until the sender ends. `install` puts the complete copy in its place. Blocks.
 ///
 /// # Errors
-/// The volume has data and `may_replace` is false, a file cannot be written, or the link broke.
+/// The volume has unknown files that must stay, a file cannot be written, or the link broke.
 pub fn receive(
     link: Link,
     place: &Place,
     epoch: u64,
-    may_replace: bool,
+    unknown: UnknownFiles,
     install: impl FnOnce(&mut Staging) -> Result<()>,
 ) -> Result<()> {
     let Link { mut reader, mut writer } = link;
-    let mut staging = place.claim(epoch)?;
-    if staging.is_installed() {
+    let mut staging = place.lock_for(epoch)?;
+    if staging.is_installed()? {
+        // A repeated order. This completes the record of an installation that a crash has interrupted.
         staging.install()?;
         return writer.send(&Record::Installed);
     }
-    let root = staging.open(may_replace, false)?;
+    let root = staging.open(unknown)?;
     let mut write_back = WriteBack::new(&root);
     writer.send(&Record::Done)?;
     loop {
         let request = reader.next()?;
         // The disk still writes the last pass while this listing reads it.
-        if let Record::List(seed, true) = request {
+        if let Record::ListChanged(seed) = request {
             list(&root, seed, staging.compared_at()?, &mut writer, &ProgressMeter::default())?;
         }
         write_back.wait()?;
         match request {
-            Record::List(_, true) => {
+            Record::ListChanged(_) => {
                 staging.note_comparison()?;
                 writer.send(&Record::Done)?;
             }
-            Record::List(seed, false) => {
+            Record::ListAll(seed) => {
                 staging.note_comparison()?;
                 write_back = list_and_apply(&root, seed, &mut reader, &mut writer)?;
                 writer.send(&Record::Done)?;
@@ -80,19 +85,26 @@ fn list_and_apply(
         let listing = scope.spawn(|| {
             let listed = list(root, seed, (i64::MIN, 0), writer, &meter);
             // The sender waits for the rest of the listing, and the pass for the sender.
-            listed.inspect_err(|error| {
-                if error.is_lasting {
-                    drop(writer.fail(error))
-                }
-            })
+            if let Err(error) = &listed
+                && error.is_lasting
+            {
+                // If the link is broken, the sender does not wait either.
+                drop(writer.fail(error));
+            }
+            listed
         });
-        let applied = apply_pass(reader, root).inspect_err(|_| {
+        let applied = apply_pass(reader, root);
+        if applied.is_err() {
             meter.cancel();
             reader.close();
-        });
+        }
         let listed =
             listing.join().unwrap_or_else(|_| Err(TransferError::lasting("the listing has crashed")));
-        listed.or_else(|error| if error.is_lasting { Err(error) } else { Ok(()) }).and(applied)
+        match listed {
+            Err(error) if error.is_lasting => Err(error),
+            // Otherwise a failed pass has cancelled the listing, or the link broke, which also fails the pass.
+            _ => applied,
+        }
     })
 }
 
@@ -110,7 +122,7 @@ fn apply_pass(reader: &mut RecordReader, root: &Path) -> Result<WriteBack> {
     }
 }
 
-/// Lists all entries. Of the regular files, only those that have changed since a time have a stamp, extended attributes and
+/// Lists all entries. Of the regular files, only those that have changed since a time have a change token, extended attributes and
 /// digests.
 fn list(
     root: &Path,
@@ -119,15 +131,15 @@ fn list(
     writer: &mut RecordWriter,
     meter: &ProgressMeter,
 ) -> Result<()> {
-    let (mut walk, mut buffer) = (ReadAhead::new(root), vec![0; BLOCK_BYTES]);
+    let mut walk = ReadAhead::new(root);
+    let mut buffer = vec![0; BLOCK_BYTES];
     while let Some(mut found) = walk.next(|found| found.changed >= changed_since)? {
         meter.advance(0)?;
-        found.entry.stamp = Vec::from_iter(found.file.is_some().then_some(1));
+        found.entry.change_token = if found.file.is_some() { vec![1] } else { Vec::new() };
         writer.entry(&found.entry)?;
         let Some(file) = found.file else { continue };
-        let (mut blocks, unreadable) = (Blocks::new(&file, &found.entry), |error| {
-            failed("read", &below(root, &found.entry.path), error)
-        });
+        let mut blocks = Blocks::new(&file, &found.entry);
+        let unreadable = |error| failed("read", &below(root, &found.entry.path), error);
         while let Some((offset, length)) = blocks.next().map_err(unreadable)? {
             meter.advance(0)?;
             blocks.read(offset, &mut buffer[..length]).map_err(unreadable)?;

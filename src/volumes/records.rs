@@ -1,4 +1,8 @@
-//! The records of a copy. Each has a tag, a length and a content, and many share one chunk of a link or a file.
+//! The wire format with which one node copies a directory to another.
+//!
+//! Each record has a tag, a length and a content. Many records share one *chunk*, the unit that goes to a connection or a file.
+//! A *listing* describes a tree: each `Entry` with its `Digest`s, then `End`. A *pass* changes a tree: `Entry`, `Block`, `Zero`
+//! and `Remove`, then `End`.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, Write as _};
@@ -20,9 +24,11 @@ const RECORD_HEADER_BYTES: usize = 5;
 
 #[derive(Debug)]
 pub(crate) enum Record {
-    /// Asks for a listing, whose digests have this seed. The flag limits digests to the files that have changed since the
-    /// last listing, and asks for a [`Self::Done`] when the disk has them.
-    List(u64, bool),
+    /// Asks for a listing with the digests of all files, made with this seed. The first pass follows.
+    ListAll(u64),
+    /// Asks for a listing with digests only for the files that have changed since the last one, and for a [`Self::Done`]
+    /// when the disk has them.
+    ListChanged(u64),
     /// A file in a listing, or one to create or to change. Its digests or blocks follow.
     Entry(Box<Entry>),
     /// The offset of a block, and its digest.
@@ -80,7 +86,8 @@ impl RecordWriter {
 
     pub(crate) fn write(&mut self, record: &Record) -> Result<()> {
         match record {
-            Record::List(seed, flag) => self.append(LIST, &[&seed.to_le_bytes(), &[u8::from(*flag)]]),
+            Record::ListAll(seed) => self.append(LIST, &[&seed.to_le_bytes(), &[0]]),
+            Record::ListChanged(seed) => self.append(LIST, &[&seed.to_le_bytes(), &[1]]),
             Record::Entry(entry) => self.entry(entry),
             Record::Digest(offset, digest) => {
                 self.append(DIGEST, &[&offset.to_le_bytes(), &digest.to_le_bytes()])
@@ -117,6 +124,7 @@ impl RecordWriter {
         Ok(data)
     }
 
+    /// Makes the last draft a part of the chunk.
     pub(crate) fn keep_block(&mut self, length: usize) {
         self.filled += RECORD_HEADER_BYTES + 8 + length;
     }
@@ -133,6 +141,7 @@ impl RecordWriter {
         Ok(())
     }
 
+    /// Writes the header of a record, and returns the space for its content. The caller advances `filled`.
     fn room(&mut self, tag: u8, length: usize) -> Result<&mut [u8]> {
         let whole = RECORD_HEADER_BYTES + length;
         if self.filled + whole > self.chunk.len() {
@@ -214,11 +223,22 @@ impl RecordReader {
         self.source = Box::new(|| Err(unexpected()));
     }
 
+    /// `None` for a malformed record, which [`Self::next`] reports.
     fn decode(&mut self) -> Option<Record> {
-        let (tag, length) = (self.chunk.try_get_u8().ok()?, self.chunk.try_get_u32_le().ok()? as usize);
-        let mut content = (length <= self.chunk.len()).then(|| self.chunk.split_to(length))?;
+        let tag = self.chunk.try_get_u8().ok()?;
+        let length = self.chunk.try_get_u32_le().ok()? as usize;
+        if length > self.chunk.len() {
+            return None;
+        }
+        let mut content = self.chunk.split_to(length);
         Some(match tag {
-            LIST => Record::List(content.try_get_u64_le().ok()?, content.try_get_u8().ok()? != 0),
+            LIST => {
+                let seed = content.try_get_u64_le().ok()?;
+                match content.try_get_u8().ok()? {
+                    0 => Record::ListAll(seed),
+                    _ => Record::ListChanged(seed),
+                }
+            }
             ENTRY => Record::Entry(Box::new(Entry::decode(content).ok()?)),
             DIGEST => Record::Digest(content.try_get_u64_le().ok()?, content.try_get_u128_le().ok()?),
             BLOCK => Record::Block(content.try_get_u64_le().ok()?, content),

@@ -1,7 +1,11 @@
-//! The sending side of a copy.
+//! The sending side of a copy of a volume, which works much as rsync does.
+//!
+//! A *listing* has the sorted entries of a tree, with a digest for each block. A *pass* merges a walk of the directory with the
+//! listing of the other side, and sends the differences. [`copy_live`] makes passes while the service runs, and [`copy_final`]
+//! makes the last one after it has stopped.
 //!
 //! Each pass writes what it has sent to a temporary file, in the form of a listing. The next pass can compare with that file
-//! instead of asking the other side, and can skip the files whose inodes have not changed.
+//! instead of asking the other side, and can skip the files whose *change token* (inode number and ctime) is the same.
 
 use std::cmp::Ordering;
 use std::fs::File;
@@ -35,6 +39,14 @@ pub struct SentFiles {
     size: DataSize,
     /// Bytes of content that the pass has sent.
     sent_bytes: u64,
+}
+
+/// What the other side has at the path of an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RemoteFile {
+    Missing,
+    OtherMetadata,
+    SameMetadata,
 }
 
 impl SentFiles {
@@ -77,7 +89,8 @@ pub fn copy_live(
         }
     }
     link.writer.send(&Record::End)?;
-    link.reader.expect_done().map(|()| Some(sent))
+    link.reader.expect_done()?;
+    Ok(Some(sent))
 }
 
 /// Copies the rest of a directory that no longer changes, verifies the copy, and has it installed. Without `earlier`, both
@@ -101,9 +114,11 @@ pub fn copy_final(
     let sent = sender.pass(&mut link, earlier, i64::MIN)?;
     sender.verify(&mut link, &sent, "verifying the rest")?;
     link.writer.send(&Record::Install)?;
-    link.reader.expect_done().map(|()| sent.size)
+    link.reader.expect_done()?;
+    Ok(sent.size)
 }
 
+/// Reads the receiver's greeting. False if it has already installed the copy of this attempt.
 fn is_wanted(link: &mut Link) -> Result<bool> {
     match link.reader.next()? {
         Record::Done => Ok(true),
@@ -132,27 +147,29 @@ struct CopyPass<'a> {
 }
 
 impl Sender<'_> {
-    /// A time before which a file must have changed last, so that its next change shows in its inode. Writes to a memory
-    /// mapping show there only once after each write-back.
+    /// The time, in seconds since 1970, before which a ctime is reliable: the next write to such a file will change it.
+    /// A write through `mmap` changes the ctime only if the page was clean, so this syncs first. On a file system where even
+    /// that does not hold, it returns `i64::MIN`, and every pass reads all files.
     fn settled_before(&self) -> Result<i64> {
         let time = seconds_before_now(TIME_MARGIN);
-        let synced = File::open(self.root)
-            .and_then(|root| sync_file_system(&root).map(|()| times_follow_mapped_writes(&root)));
-        Ok(if synced.map_err(|error| failed("sync", self.root, error))? { time } else { i64::MIN })
+        let unsynced = |error| failed("sync", self.root, error);
+        let root = File::open(self.root).map_err(unsynced)?;
+        sync_file_system(&root).map_err(unsynced)?;
+        Ok(if times_follow_mapped_writes(&root) { time } else { i64::MIN })
     }
 
-    /// Makes the other side equal to this one. Files that have changed last before `settled_before` get stamps.
+    /// Makes the other side equal to this one. Files that have changed last before `settled_before` keep their change tokens.
     fn pass(&self, link: &mut Link, earlier: Option<SentFiles>, settled_before: i64) -> Result<SentFiles> {
         let mut recorded =
             earlier.map(|sent| RecordReader::of_file(&sent.listing, self.spool)).transpose()?;
         let is_first = recorded.is_none();
         if is_first {
-            link.writer.send(&Record::List(self.seed, false))?;
+            link.writer.send(&Record::ListAll(self.seed))?;
         }
         let file =
             tempfile::tempfile_in(self.spool).map_err(|error| failed("write to", self.spool, error))?;
-        let (theirs, listing) =
-            (recorded.as_mut().unwrap_or(&mut link.reader), RecordWriter::to_file(&file, self.spool)?);
+        let theirs = recorded.as_mut().unwrap_or(&mut link.reader);
+        let listing = RecordWriter::to_file(&file, self.spool)?;
         let next = theirs.next_entry()?;
         let mut pass = CopyPass {
             sender: self,
@@ -190,8 +207,9 @@ impl Sender<'_> {
     /// Returns when the disk there has them.
     fn verify(&self, link: &mut Link, sent: &SentFiles, activity: &'static str) -> Result<()> {
         self.meter.begin(activity, sent.size.bytes);
-        link.writer.send(&Record::List(self.seed, true))?;
-        let (mut own, theirs) = (RecordReader::of_file(&sent.listing, self.spool)?, &mut link.reader);
+        link.writer.send(&Record::ListChanged(self.seed))?;
+        let mut own = RecordReader::of_file(&sent.listing, self.spool)?;
+        let theirs = &mut link.reader;
         let differs = |entry: &Entry| {
             TransferError::passing(format!(
                 "the copy of {} differs from it",
@@ -204,7 +222,8 @@ impl Sender<'_> {
                 (Some(entry), Some(copy)) => (entry, copy),
                 (Some(entry), None) | (None, Some(entry)) => return Err(differs(&entry)),
             };
-            let was_compared = copy.kind() == FileKind::Regular && copy.stamp.is_empty();
+            // The receiver has not read the file again, because it is unchanged since the last verification.
+            let was_compared = copy.kind() == FileKind::Regular && copy.change_token.is_empty();
             if was_compared {
                 entry.attributes.clear();
             }
@@ -236,34 +255,47 @@ impl CopyPass<'_> {
             .is_some_and(|copy| **copy == Entry { attributes: copy.attributes.clone(), ..entry.clone() })
     }
 
+    /// Sends what differs of one entry, and adds the entry to the new listing.
     fn handle(&mut self, found: WalkedFile, settled_before: i64) -> Result<()> {
         let WalkedFile { mut entry, file, changed, bytes } = found;
-        (self.size.files, self.size.bytes) = (self.size.files + 1, self.size.bytes + bytes);
+        self.size.files += 1;
+        self.size.bytes += bytes;
         self.sender.meter.advance(0)?;
         if self.next.as_ref().is_some_and(|copy| copy.path == entry.path && !copy.can_become(&entry)) {
             self.remove_next()?;
         }
         let copy = self.next.take_if(|copy| copy.path == entry.path);
-        let is_equal = copy
-            .as_ref()
-            .is_some_and(|copy| copy.matches(&entry) && copy.modified_nanos == entry.modified_nanos);
+        let remote = match &copy {
+            None => RemoteFile::Missing,
+            Some(copy) if copy.matches(&entry) && copy.modified_nanos == entry.modified_nanos => {
+                RemoteFile::SameMetadata
+            }
+            Some(_) => RemoteFile::OtherMetadata,
+        };
         if changed.0 >= settled_before {
-            entry.stamp.clear();
+            entry.change_token.clear();
         }
-        let untouched = copy.as_ref().filter(|_| file.is_none() && entry.kind() == FileKind::Regular);
-        self.listing.entry(untouched.map_or(&entry, |copy| copy))?;
+        // The walk leaves a regular file closed only if it is untouched. Then its earlier entry and digests still hold.
+        let is_untouched = copy.is_some() && file.is_none() && entry.kind() == FileKind::Regular;
+        match &copy {
+            Some(copy) if is_untouched => self.listing.entry(copy)?,
+            _ => self.listing.entry(&entry)?,
+        }
         match file {
-            None if untouched.is_some() => {
+            None if is_untouched => {
                 while let Some((offset, digest)) = self.theirs.next_digest()? {
                     self.listing.write(&Record::Digest(offset, digest))?;
                 }
                 self.sender.meter.advance(bytes)?;
             }
-            Some(file) => self.compare_blocks(&file, &entry, copy.is_some(), is_equal)?,
+            Some(file) => self.compare_blocks(&file, &entry, remote)?,
             // The other side must know which directory it is in. The first name of a link may have a new inode there.
-            None if !is_equal || matches!(entry.kind(), FileKind::Directory | FileKind::HardLink) => {
+            None if remote != RemoteFile::SameMetadata
+                || matches!(entry.kind(), FileKind::Directory | FileKind::HardLink) =>
+            {
                 self.changes.entry(&entry)?
             }
+            // The other side has this link, pipe or device.
             None => {}
         }
         if copy.is_some() {
@@ -272,18 +304,16 @@ impl CopyPass<'_> {
         Ok(())
     }
 
-    /// Sends the blocks that differ. `is_equal` says that nothing else does, so that an equal file costs no record.
-    fn compare_blocks(&mut self, file: &File, entry: &Entry, has_copy: bool, is_equal: bool) -> Result<()> {
+    /// Sends the blocks that differ. The entry must precede them. If its metadata is the same, it is sent only with the first
+    /// such block, so that an equal file costs no record.
+    fn compare_blocks(&mut self, file: &File, entry: &Entry, remote: RemoteFile) -> Result<()> {
+        let has_copy = remote != RemoteFile::Missing;
         let Sender { root, meter, seed, .. } = *self.sender;
         let unreadable = |error| failed("read", &below(root, &entry.path), error);
-        let mut is_announced = !is_equal;
+        let mut is_announced = remote != RemoteFile::SameMetadata;
         if is_announced {
             self.changes.entry(entry)?;
         }
-        let mut announce = |changes: &mut RecordWriter| match std::mem::replace(&mut is_announced, true) {
-            true => Ok(false),
-            false => changes.entry(entry).map(|()| true),
-        };
         let mut blocks = Blocks::new(file, entry);
         let mut theirs = if has_copy { self.theirs.next_digest()? } else { None };
         loop {
@@ -292,7 +322,10 @@ impl CopyPass<'_> {
             while let Some((offset, _)) =
                 theirs.filter(|(offset, _)| *offset < block.map_or(entry.size, |block| block.0))
             {
-                announce(self.changes)?;
+                if !is_announced {
+                    self.changes.entry(entry)?;
+                    is_announced = true;
+                }
                 self.changes.write(&Record::Zero(offset))?;
                 theirs = self.theirs.next_digest()?;
             }
@@ -309,12 +342,14 @@ impl CopyPass<'_> {
                 if own == copied && (has_copy || entry.is_sparse) {
                     break own;
                 }
-                // The entry takes the place of the draft, so the block is read again.
-                if !announce(self.changes)? {
+                if is_announced {
                     self.changes.keep_block(length);
                     self.sent_bytes += length as u64;
                     break own;
                 }
+                // The entry overwrites the drafted block, so the loop reads the block again.
+                self.changes.entry(entry)?;
+                is_announced = true;
             };
             if let Some(digest) = own {
                 self.listing.write(&Record::Digest(offset, digest))?;

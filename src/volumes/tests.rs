@@ -17,7 +17,8 @@ use rustix::fs::XattrFlags;
 use crate::apply::Applier;
 use crate::entry::{Entry, FileKind};
 use crate::{
-    Place, ProgressMeter, Result, SentFiles, archive, copy_final, copy_live, link, receive, remove_tree,
+    Place, ProgressMeter, Result, SentFiles, UnknownFiles, archive, copy_final, copy_live, link, receive,
+    remove_tree,
 };
 
 struct Machines {
@@ -43,11 +44,13 @@ impl Machines {
         work: impl FnOnce(link::Link, &Path, &Path) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let target = self.target.clone();
-        let (source, spool) = (self.source.clone(), self.folder.path().to_owned());
+        let unknown = if epoch > 1 { UnknownFiles::Replace } else { UnknownFiles::Refuse };
+        let source = self.source.clone();
+        let spool = self.folder.path().to_owned();
         let sending = link::run(near, move |link| work(link, &source, &spool));
         tokio::join!(
             sending,
-            link::run(far, move |link| receive(link, &target, epoch, epoch > 1, crate::Staging::install))
+            link::run(far, move |link| receive(link, &target, epoch, unknown, crate::Staging::install))
         )
         .0
     }
@@ -87,10 +90,12 @@ fn live_copy(link: link::Link, root: &Path, spool: &Path) -> Result<Option<SentF
 
 /// Everything about the files below a directory that a copy must keep.
 fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
-    let (mut found, mut open, mut inodes) = (BTreeMap::new(), vec![root.to_owned()], BTreeMap::new());
+    let mut found = BTreeMap::new();
+    let mut open = vec![root.to_owned()];
+    let mut inodes = BTreeMap::new();
     while let Some(path) = open.pop() {
-        let (status, own) =
-            (fs::symlink_metadata(&path).expect("there"), path.strip_prefix(root).expect("below").to_owned());
+        let status = fs::symlink_metadata(&path).expect("there");
+        let own = path.strip_prefix(root).expect("below").to_owned();
         let content = if status.is_dir() {
             let mut names: Vec<_> =
                 fs::read_dir(&path).expect("read").map(|entry| entry.expect("read").path()).collect();
@@ -107,7 +112,8 @@ fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
             let mut value = [0; 16];
             rustix::fs::lgetxattr(&path, name, &mut value).ok().map(|length| value[..length].to_vec())
         });
-        let (owner, time) = ((status.uid(), status.gid()), (status.mtime(), status.mtime_nsec()));
+        let owner = (status.uid(), status.gid());
+        let time = (status.mtime(), status.mtime_nsec());
         found.insert(own, format!("{:o} {owner:?} {time:?} {attributes:?} {content}", status.mode()));
     }
     found
@@ -206,8 +212,10 @@ fn change_randomly(root: &Path, rng: &mut Rng) {
                 path.join(names[usize::try_from(rng.below(4)).expect("small")])
             })
         };
-        let (path, other) = (draw(), draw());
-        let (offset, byte) = (rng.below(300_000), u8::try_from(rng.below(3)).expect("small"));
+        let path = draw();
+        let other = draw();
+        let offset = rng.below(300_000);
+        let byte = u8::try_from(rng.below(3)).expect("small");
         let open = || File::options().write(true).create(true).truncate(false).open(&path);
         // Many of these are impossible with the present files.
         let _ = match rng.below(9) {
@@ -227,7 +235,8 @@ fn change_randomly(root: &Path, rng: &mut Rng) {
 #[tokio::test]
 async fn changes_between_the_passes_arrive() {
     for seed in 0..8 {
-        let (machines, mut rng) = (Machines::new(), Rng::new(seed));
+        let machines = Machines::new();
+        let mut rng = Rng::new(seed);
         for epoch in 1..4 {
             let mut sent = None;
             for _ in 0..2 {
@@ -249,7 +258,8 @@ async fn changes_between_the_passes_arrive() {
 async fn a_service_that_keeps_changing_its_files_does_not_break_the_copy() {
     for seed in 0..8 {
         let machines = Machines::new();
-        let (root, (running, has_ended)) = (machines.source.clone(), std::sync::mpsc::channel::<()>());
+        let root = machines.source.clone();
+        let (running, has_ended) = std::sync::mpsc::channel::<()>();
         let service = std::thread::spawn(move || {
             let mut rng = Rng::new(seed);
             while has_ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
@@ -306,9 +316,10 @@ async fn a_block_that_is_damaged_on_its_way_is_found_while_the_service_runs() {
 
     let machines = Machines::new();
     fs::write(machines.source.join("file"), [b'#'; 1_000]).expect("written");
-    let ((near, before), (after, far)) = (link::pipe(), link::pipe());
-    let ((mut sent, mut answers), (mut answered, mut passed_on)) =
-        (tokio::io::split(before), tokio::io::split(after));
+    let (near, before) = link::pipe();
+    let (after, far) = link::pipe();
+    let (mut sent, mut answers) = tokio::io::split(before);
+    let (mut answered, mut passed_on) = tokio::io::split(after);
     let damage = async move {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(length @ 1..) = sent.read(&mut buffer).await {
@@ -372,8 +383,8 @@ fn an_installation_survives_a_crash_after_each_rename() {
         let place = &Machines::new();
         let Place { data, workspace } = &place.target;
         fs::create_dir_all(data).and_then(|()| fs::write(data.join("file"), "old")).expect("written");
-        let mut staging = place.target.claim(1).expect("claimed");
-        let incoming = staging.open(true, true).expect("opened");
+        let mut staging = place.target.lock_for(1).expect("claimed");
+        let incoming = staging.open_empty(UnknownFiles::Replace).expect("opened");
         fs::write(incoming.join("file"), "new").expect("written");
         staging.install().expect_err("it is not complete");
         staging.seal().expect("sealed");
@@ -381,7 +392,7 @@ fn an_installation_survives_a_crash_after_each_rename() {
         let steps = [(data.clone(), workspace.join("replaced")), (incoming, data.clone())];
         steps.iter().take(renames).try_for_each(|(from, to)| fs::rename(from, to)).expect("renamed");
         for _ in 0..2 {
-            place.target.claim(1).and_then(|mut staging| staging.install()).expect("installed");
+            place.target.lock_for(1).and_then(|mut staging| staging.install()).expect("installed");
             assert_eq!(fs::read(data.join("file")).expect("read"), b"new", "after {renames} renames");
         }
     }

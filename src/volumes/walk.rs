@@ -2,6 +2,8 @@
 //!
 //! A container may change the files meanwhile, and the node is root. So the walk opens each name relative to its open parent,
 //! and follows no link.
+//!
+//! The order is depth first, with sorted names, so two machines can compare their trees entry by entry.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -70,9 +72,10 @@ impl Walk {
         Ok(None)
     }
 
-    /// The first half of [`Self::next`].
+    /// The path of the next entry. The caller must pass it to [`Self::describe`], which enters directories.
     pub(crate) fn next_path(&mut self) -> Option<Vec<u8>> {
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !self.has_begun {
+            self.has_begun = true;
             return Some(Vec::new());
         }
         loop {
@@ -97,7 +100,7 @@ impl Walk {
         }
     }
 
-    /// The second half of [`Self::next`]. Returns `None` for a socket, and for a file that has vanished.
+    /// Reads the entry at the last path of [`Self::next_path`]. Returns `None` for a socket, and for a file that has vanished.
     pub(crate) fn describe(
         &mut self,
         path: Vec<u8>,
@@ -149,8 +152,12 @@ impl Walk {
             FileKind::Symlink => match readlinkat(parent, name, Vec::new()) {
                 // The service has just replaced it by another kind of file.
                 Err(Errno::INVAL) => return Ok(None),
-                target => (found.entry.mode, found.entry.target) = (0o777, target?.into_bytes()),
+                target => {
+                    found.entry.target = target?.into_bytes();
+                    found.entry.mode = 0o777;
+                }
             },
+            // The status says all about a pipe or a device.
             _ => {}
         }
         Ok(Some(found))
@@ -192,7 +199,8 @@ impl Walk {
         if *first == found.entry.path {
             return found;
         }
-        let (path, kind) = (found.entry.path, FileKind::HardLink.into());
+        let path = found.entry.path;
+        let kind = FileKind::HardLink.into();
         let entry = Entry { path, kind, target: first.clone(), ..Entry::default() };
         WalkedFile { entry, file: None, bytes: 0, ..found }
     }
@@ -220,18 +228,19 @@ impl WalkedFile {
             modified_nanos: number(status.st_mtime_nsec),
             ..Entry::default()
         };
-        let (changed, mut bytes): (InodeTime, u64) =
-            ((number(status.st_ctime), number(status.st_ctime_nsec)), 0);
+        let changed: InodeTime = (number(status.st_ctime), number(status.st_ctime_nsec));
+        let mut bytes = 0;
         match kind {
             FileKind::Regular => {
                 entry.size = number(status.st_size);
                 bytes = entry.size.min(number::<u64>(status.st_blocks).saturating_mul(512));
                 entry.is_sparse = bytes < entry.size;
                 let inode = number::<u64>(status.st_ino);
-                entry.stamp =
+                entry.change_token =
                     [inode.to_le_bytes(), changed.0.to_le_bytes(), changed.1.to_le_bytes()].concat();
             }
             FileKind::CharacterDevice | FileKind::BlockDevice => entry.device = number(status.st_rdev),
+            // The other kinds have neither a size nor a device.
             _ => {}
         }
         Some(Self { entry, file: None, changed, bytes })
@@ -242,7 +251,7 @@ fn inode(status: &Stat) -> (u64, u64) {
     (number(status.st_dev), number(status.st_ino))
 }
 
-/// Converts a field of a status, whose type differs between systems.
+/// Converts a field of a status, whose type differs between systems. Callers choose a type that holds every valid value.
 pub(crate) fn number<T: TryFrom<i128> + Default>(field: impl Into<i128>) -> T {
     T::try_from(field.into()).unwrap_or_default()
 }
@@ -257,14 +266,17 @@ pub(crate) fn seconds_before_now(ago: Duration) -> i64 {
 /// # Errors
 /// A file cannot be read.
 pub fn measure(root: &Path, meter: &ProgressMeter) -> Result<DataSize> {
-    let (mut walk, mut size, active_since) =
-        (Walk::new(root), DataSize::default(), seconds_before_now(ACTIVE_PERIOD));
+    let mut walk = Walk::new(root);
+    let mut size = DataSize::default();
+    let active_since = seconds_before_now(ACTIVE_PERIOD);
     meter.begin("counting", 0);
     while let Some(found) = walk.next(|_| false)? {
         meter.advance(found.bytes)?;
         size.files += 1;
         size.bytes += found.bytes;
-        size.active_bytes += if found.changed.0 >= active_since { found.bytes } else { 0 };
+        if found.changed.0 >= active_since {
+            size.active_bytes += found.bytes;
+        }
     }
     Ok(size)
 }

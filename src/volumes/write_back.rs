@@ -14,7 +14,7 @@ use crate::{Result, failed};
 /// New bytes after which another sync begins, unless one still runs.
 const SYNC_INTERVAL_BYTES: usize = 32 << 20;
 
-/// The syncs of the file system with a directory that run in the background.
+/// Background threads that sync the file system of `root`.
 #[must_use = "only `wait` reports the errors of the disk"]
 pub(crate) struct WriteBack {
     root: PathBuf,
@@ -33,7 +33,8 @@ impl WriteBack {
         if self.new_bytes < SYNC_INTERVAL_BYTES || !self.syncs.iter().all(JoinHandle::is_finished) {
             return Ok(());
         }
-        self.wait().and_then(|()| self.begin())
+        self.wait()?;
+        self.begin()
     }
 
     /// Begins to sync all that was written so far.

@@ -1,9 +1,30 @@
 //! Decides what a machine does with its copies of one volume. The node and the simulator each provide a [`CopyStore`].
 //!
-//! - [`admit`] runs before each launch, and refuses a copy that is not the current one.
-//! - [`survey`] brings the copies in line with the records of the cluster, and reports them.
-//! - [`make_room`] and [`activate`] are the last steps of transfers. They set the mounted copy aside.
+//! A *copy* is the files of a volume on one machine, and its *stamp* is the id and generation that are stored beside them. Tasks
+//! get the *mounted* copy; all others are *set aside* under names of their own. A *claim* is the leader's statement of which
+//! copy it expects here, and which are old. It comes with each launch ([`admit`]) and with each inventory ([`survey`]).
 //!
+//! | state | meaning |
+//! |---|---|
+//! | unstamped | mounted, without metadata: a new volume, or one of an earlier version |
+//! | current | mounted, stamped and not outdated; tasks start on it if it is the one that the claim expects |
+//! | outdated | still mounted, but the cluster has gone on with another copy |
+//! | set aside | kept under another name; it may be marked as outdated, too |
+//!
+//! | from | to | when | function |
+//! |---|---|---|---|
+//! | unstamped | current | the claim expects a copy here | `adopt` |
+//! | current | outdated | the claim lists it as old | `retire` |
+//! | outdated | set aside | the claim asks for that, and no container uses it | `retire` |
+//! | any mounted | set aside | a move or a restore brings another copy | [`make_room`] |
+//! | current | set aside | an abandoned transfer has mounted it, and no task has used it | `roll_back` |
+//! | set aside | current | the claim expects it, so the transfer that replaced it was abandoned | `roll_back` |
+//! | any | current | an operator chooses it; it gets a new stamp | [`activate`] |
+//! | set aside | gone | its data has moved back here, and its files are unchanged | [`survey`] |
+//! | set aside | gone | its transfer is repeated, and no task has used it | [`make_room`] |
+//! | any | gone | an operator removes it | [`remove`] |
+//!
+//! An *order* is one step of a transfer, and its *epoch* is a fencing token: a copy refuses orders up to its `fence`.
 //! Only [`remove`] destroys a copy that has writes of its own. Each function can be repeated after a crash in its middle.
 
 use mesita_api::copies::{
@@ -17,6 +38,22 @@ use mesita_base::planted::{self, Bug};
 /// The result of work on copies.
 pub type Result<T> = std::result::Result<T, TransferError>;
 
+/// Who manages the directory of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VolumeKind {
+    /// A named volume of the Docker engine.
+    Docker,
+    /// A persistent volume of Mesos, in the work directory of an agent.
+    Persistent,
+}
+
+/// Whether a step of [`reconcile`] has changed the store.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Changed,
+    Unchanged,
+}
+
 /// What a task would get under the name of the volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Mounted {
@@ -29,7 +66,7 @@ pub enum Mounted {
     Unstamped,
     /// A volume whose files this node cannot reach.
     Unmanaged,
-    /// A copy that knows what it is.
+    /// A copy with its metadata.
     Stamped(Box<CopyMetadata>),
 }
 
@@ -53,13 +90,13 @@ pub struct LocalCopies {
 
 /// Keeps the copies of one volume. Each change is atomic and durable. All methods fail if the disk or the engine does.
 pub trait CopyStore {
-    /// Finds the copies. Other work on them waits from now on, until [`Self::unlock`].
+    /// Finds the copies, and locks them until [`Self::unlock`].
     fn read(&mut self) -> Result<LocalCopies>;
     /// Lets other work go on during a slow step.
     fn unlock(&mut self);
     /// Whether a running container has a copy.
     fn is_in_use(&mut self, position: Position<'_>) -> Result<bool>;
-    /// Replaces what a copy knows of itself.
+    /// Replaces the metadata of a copy.
     fn write(&mut self, position: Position<'_>, metadata: &CopyMetadata) -> Result<()>;
     /// Sets the mounted copy aside with this metadata, and leaves an empty volume.
     fn set_aside(&mut self, metadata: &CopyMetadata) -> Result<()>;
@@ -71,6 +108,17 @@ pub trait CopyStore {
     fn remove(&mut self, position: Position<'_>) -> Result<()>;
     /// Random bits.
     fn random(&mut self) -> u64;
+}
+
+impl VolumeKind {
+    /// The kind of a volume with this role. Only persistent volumes are reserved for one.
+    #[must_use]
+    pub fn of_role(role: Option<&str>) -> Self {
+        match role {
+            Some(_) => Self::Persistent,
+            None => Self::Docker,
+        }
+    }
 }
 
 impl LocalCopies {
@@ -94,31 +142,45 @@ impl LocalCopies {
     /// # Errors
     /// The machine lacks it, or it should be the current one and is not.
     pub fn source(&self, volume: &Volume) -> Result<Position<'_>> {
-        let found = match &volume.source {
-            None if volume.is_old_copy && self.mounted != Mounted::Unstamped => None,
-            None => Some(Position::Mounted).filter(|_| !self.stamped().is_some_and(|copy| copy.is_outdated)),
-            Some(stamp) => self
-                .find(&stamp.id)
-                .filter(|(at, copy)| volume.is_old_copy || *at == Position::Mounted && !copy.is_outdated)
-                .map(|(position, _)| position),
+        if volume.is_old_copy {
+            let found = match &volume.source {
+                Some(stamp) => self.find(&stamp.id).map(|(position, _)| position),
+                None if self.mounted == Mounted::Unstamped => Some(Position::Mounted),
+                None => None,
+            };
+            return found.ok_or_else(|| lacks("that", &volume.name));
+        }
+        let is_current = match (self.stamped(), &volume.source) {
+            (Some(copy), _) if copy.is_outdated => false,
+            (Some(copy), Some(stamp)) => copy.stamp.id == stamp.id,
+            (None, Some(_)) => false,
+            (_, None) => true,
         };
-        let (name, which) = (&volume.name, if volume.is_old_copy { "that" } else { "the current" });
-        found.ok_or_else(|| TransferError::lasting(lacks(which, name)))
+        if !is_current {
+            return Err(lacks("the current", &volume.name));
+        }
+        Ok(Position::Mounted)
     }
 }
 
-fn lacks(which: &str, name: &str) -> String {
-    format!(
-        "the machine does not have {which} copy of the volume {name}; `mesita volume copies {name}` lists the copies"
-    )
+fn lacks(which: &str, name: &str) -> TransferError {
+    TransferError::lasting(format!(
+        "the machine does not have {which} copy of the volume {name}; `mesita volume copies {name}` lists thecopies"
+    ))
 }
 
+/// What the claim wants done with a copy. `None` if it does not list the copy as old.
 fn disposal(claim: &VolumeClaim, copy: &CopyMetadata) -> Option<Disposal> {
     claim.old.iter().find(|(id, _)| *id == copy.stamp.id).map(|(_, disposal)| *disposal)
 }
 
-/// The metadata for files that have none: those of a released version, or of a volume that the engine has just created.
-fn adopted(store: &mut dyn CopyStore, volume: &str, role: Option<&String>, generation: u64) -> CopyMetadata {
+/// The metadata for files that have none: those of an earlier version, or of a volume that the engine has just created.
+fn first_metadata(
+    store: &mut dyn CopyStore,
+    volume: &str,
+    role: Option<&String>,
+    generation: u64,
+) -> CopyMetadata {
     let id = copy_id(store.random());
     let stamp = Stamp { identity: id.clone(), generation, id };
     CopyMetadata {
@@ -130,71 +192,76 @@ fn adopted(store: &mut dyn CopyStore, volume: &str, role: Option<&String>, gener
     }
 }
 
-/// Makes the quick changes that a claim asks for. Returns the copies afterwards.
-fn settle(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<LocalCopies> {
+/// Makes the quick changes that a claim asks for, one at a time, until none is left. Returns the copies afterwards.
+fn reconcile(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<LocalCopies> {
     loop {
         let copies = store.read()?;
-        if !(retire(store, claim, &copies)?
-            || bring_back(store, claim, &copies)?
-            || adopt(store, claim, &copies)?)
+        if retire(store, claim, &copies)? == Outcome::Unchanged
+            && roll_back(store, claim, &copies)? == Outcome::Unchanged
+            && adopt(store, claim, &copies)? == Outcome::Unchanged
         {
             return Ok(copies);
         }
     }
 }
 
-/// Tells one old copy that it is outdated, or sets it aside. Returns whether there was one.
-fn retire(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<bool> {
+/// Marks one old copy as outdated, or sets it aside.
+fn retire(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<Outcome> {
     for (position, copy) in copies.all() {
         let Some(disposal) = disposal(claim, copy) else { continue };
         if !copy.is_outdated {
             store.write(position, &CopyMetadata { is_outdated: true, ..copy.clone() })?;
-            return Ok(true);
+            return Ok(Outcome::Changed);
         }
         if position == Position::Mounted && disposal != Disposal::Keep && !store.is_in_use(position)? {
-            return store.set_aside(copy).map(|()| true);
+            store.set_aside(copy)?;
+            return Ok(Outcome::Changed);
         }
     }
-    Ok(false)
+    Ok(Outcome::Unchanged)
 }
 
 /// Undoes what a transfer has done before the cluster gave it up, and keeps its late orders from doing it again.
-fn bring_back(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<bool> {
-    let Expected::Copy(id) = &claim.expected else { return Ok(false) };
+fn roll_back(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<Outcome> {
+    let Expected::Copy(id) = &claim.expected else { return Ok(Outcome::Unchanged) };
     let Some((position, wanted)) = copies.find(id).filter(|(_, copy)| !copy.is_outdated) else {
-        return Ok(false);
+        return Ok(Outcome::Unchanged);
     };
     if position == Position::Mounted {
-        let is_due = wanted.fence < claim.fence;
-        return is_due
-            .then(|| store.write(position, &CopyMetadata { fence: claim.fence, ..wanted.clone() }))
-            .transpose()
-            .map(|written| written.is_some());
-    }
-    match &copies.mounted {
-        Mounted::Stamped(other) if other.is_used || other.epoch > claim.fence => Ok(false),
-        Mounted::Stamped(other) if !store.is_in_use(Position::Mounted)? => {
-            store.set_aside(other).map(|()| true)
+        if wanted.fence >= claim.fence {
+            return Ok(Outcome::Unchanged);
         }
-        // A crash has come between two renames. An engine keeps its volume meanwhile, so there a user has removed it.
-        Mounted::Absent if claim.role.is_some() => store.mount(id, wanted).map(|()| true),
-        Mounted::Empty if !store.is_in_use(Position::Mounted)? => store.mount(id, wanted).map(|()| true),
-        _ => Ok(false),
+        store.write(position, &CopyMetadata { fence: claim.fence, ..wanted.clone() })?;
+        return Ok(Outcome::Changed);
     }
+    let kind = VolumeKind::of_role(claim.role.as_deref());
+    match &copies.mounted {
+        // The mounted copy may have writes of its own, or its transfer is newer than the claim.
+        Mounted::Stamped(other) if other.is_used || other.epoch > claim.fence => {
+            return Ok(Outcome::Unchanged);
+        }
+        Mounted::Stamped(other) if !store.is_in_use(Position::Mounted)? => store.set_aside(other)?,
+        // A crash between two renames leaves a persistent volume absent. An absent Docker volume was removed by a user.
+        Mounted::Absent if kind == VolumeKind::Persistent => store.mount(id, wanted)?,
+        Mounted::Empty if !store.is_in_use(Position::Mounted)? => store.mount(id, wanted)?,
+        _ => return Ok(Outcome::Unchanged),
+    }
+    Ok(Outcome::Changed)
 }
 
 /// Gives a stamp to a volume that the cluster expects here. An empty one that should have data gets none.
-fn adopt(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<bool> {
+fn adopt(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<Outcome> {
     let is_due = match copies.mounted {
         Mounted::Unstamped => claim.expected != Expected::Nothing,
         Mounted::Empty => claim.expected == Expected::New,
         _ => false,
     };
-    if is_due {
-        let metadata = adopted(store, &claim.volume, claim.role.as_ref(), claim.generation);
-        store.write(Position::Mounted, &metadata)?;
+    if !is_due {
+        return Ok(Outcome::Unchanged);
     }
-    Ok(is_due)
+    let metadata = first_metadata(store, &claim.volume, claim.role.as_ref(), claim.generation);
+    store.write(Position::Mounted, &metadata)?;
+    Ok(Outcome::Changed)
 }
 
 /// Prepares a volume for the launch of a task.
@@ -206,28 +273,38 @@ pub fn admit(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<()> {
     if planted::has(Bug::StartOnAnyCopy) {
         return Ok(());
     }
-    let (copies, name) = (settle(store, claim)?, &claim.volume);
-    let problem = match (&copies.mounted, &claim.expected) {
-        (Mounted::Stamped(copy), _) if copy.is_outdated => Some(format!(
-            "the copy of the volume {name} on this machine is outdated; `mesita volume copies {name}` lists the copies"
-        )),
-        (_, Expected::Nothing | Expected::OldCopy) => Some(lacks("the current", name)),
-        (Mounted::Stamped(copy), Expected::Copy(id)) if copy.stamp.id != *id => {
-            Some(lacks("the current", name))
+    let copies = reconcile(store, claim)?;
+    // On a laptop, the user may replace volumes with other tools.
+    if !claim.is_lenient {
+        check_current(&copies.mounted, claim)?;
+    }
+    // The task will write to the copy, so an earlier measurement no longer holds.
+    if let Some(copy) = copies.stamped()
+        && (!copy.is_used || copy.contents.is_some())
+    {
+        let used = CopyMetadata { is_used: true, contents: None, former_id: None, ..copy.clone() };
+        store.write(Position::Mounted, &used)?;
+    }
+    Ok(())
+}
+
+fn check_current(mounted: &Mounted, claim: &VolumeClaim) -> Result<()> {
+    let name = &claim.volume;
+    let is_current = match (mounted, &claim.expected) {
+        (Mounted::Stamped(copy), _) if copy.is_outdated => {
+            return Err(TransferError::lasting(format!(
+                "the copy of the volume {name} on this machine is outdated; `mesita volume copies {name}` lists the copies"
+            )));
         }
-        (Mounted::Stamped(_) | Mounted::Unmanaged, _) | (_, Expected::New) => None,
-        _ => Some(lacks("the current", name)),
+        (_, Expected::Nothing | Expected::OldCopy) => false,
+        (Mounted::Stamped(copy), Expected::Copy(id)) => copy.stamp.id == *id,
+        (Mounted::Stamped(_) | Mounted::Unmanaged, _) | (_, Expected::New) => true,
+        (Mounted::Absent | Mounted::Empty | Mounted::Unstamped, _) => false,
     };
-    if let Some(problem) = problem.filter(|_| !claim.is_lenient) {
-        return Err(TransferError::lasting(problem));
+    if !is_current {
+        return Err(lacks("the current", name));
     }
-    match copies.stamped().filter(|copy| !copy.is_used || copy.contents.is_some()) {
-        Some(copy) => store.write(
-            Position::Mounted,
-            &CopyMetadata { is_used: true, contents: None, former_id: None, ..copy.clone() },
-        ),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Brings the copies in line with a claim, and measures those among which an operator may have to choose.
@@ -235,7 +312,7 @@ pub fn admit(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<()> {
 /// # Errors
 /// The store has failed.
 pub fn survey(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<LocalCopies> {
-    let copies = settle(store, claim)?;
+    let copies = reconcile(store, claim)?;
     for (position, copy) in copies.all() {
         let is_obsolete = disposal(claim, copy) == Some(Disposal::Remove)
             && position != Position::Mounted
@@ -250,6 +327,7 @@ pub fn survey(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<LocalCop
         if is_obsolete && !is_modified {
             store.remove(position)?;
         } else if store.read()?.find(&copy.stamp.id) == Some((position, copy)) {
+            // No other work has changed the copy while the lock was released.
             store.write(position, &CopyMetadata { contents: Some(contents), is_modified, ..copy.clone() })?;
         }
     }
@@ -266,6 +344,7 @@ pub fn reported(copies: &LocalCopies) -> Vec<ReportedCopy> {
     copies.all().map(report).collect()
 }
 
+/// Refuses an order whose transfer the cluster has abandoned.
 fn check_fence(copies: &LocalCopies, epoch: u64) -> Result<()> {
     match copies.stamped().filter(|copy| copy.fence >= epoch) {
         Some(copy) => Err(TransferError::lasting(format!(
@@ -292,9 +371,10 @@ pub fn make_room(store: &mut dyn CopyStore, volume: &Volume, epoch: u64) -> Resu
     match &copies.mounted {
         Mounted::Stamped(copy) => store.set_aside(copy)?,
         Mounted::Unstamped => {
-            let copy = adopted(store, &volume.name, volume.role.as_ref(), 0);
+            let copy = first_metadata(store, &volume.name, volume.role.as_ref(), 0);
             store.set_aside(&CopyMetadata { is_outdated: true, ..copy })?;
         }
+        // This node sees no files to keep.
         Mounted::Absent | Mounted::Empty | Mounted::Unmanaged => {}
     }
     let Some(stamp) = volume.stamp.clone() else { return Ok(None) };
@@ -311,7 +391,7 @@ pub fn make_room(store: &mut dyn CopyStore, volume: &Volume, epoch: u64) -> Resu
     }))
 }
 
-/// Mounts the source of an order with the stamp of that order.
+/// Makes the copy `volume.source` the current one, with the new stamp `volume.stamp`.
 ///
 /// # Errors
 /// The machine lacks that copy, the order is late, or the store has failed.
@@ -322,13 +402,17 @@ pub fn activate(store: &mut dyn CopyStore, volume: &Volume, epoch: u64) -> Resul
         return Ok(());
     }
     check_fence(&copies, epoch)?;
-    let (position, former_id) =
-        (copies.source(volume)?, volume.source.as_ref().map(|source| source.id.clone()));
-    let (name, role) = (volume.name.clone(), volume.role.clone());
+    let position = copies.source(volume)?;
+    let former_id = volume.source.as_ref().map(|source| source.id.clone());
+    let name = volume.name.clone();
+    let role = volume.role.clone();
     let metadata = CopyMetadata { volume: name, role, stamp, former_id, epoch, ..CopyMetadata::default() };
     match position {
         Position::Mounted => store.write(position, &metadata),
-        Position::SetAside(id) => make_room(store, volume, epoch).and_then(|_| store.mount(id, &metadata)),
+        Position::SetAside(id) => {
+            make_room(store, volume, epoch)?;
+            store.mount(id, &metadata)
+        }
     }
 }
 

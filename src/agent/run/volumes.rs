@@ -31,9 +31,18 @@ pub(super) fn remove(directory: &Path) {
 
 /// Removes what a previous run of the agent did not finish to remove.
 pub(super) fn remove_leftovers(work_dir: &Path) {
-    let entries = fs::read_dir(work_dir.join(VOLUMES).join(REMOVED));
-    // Usually there is no such directory.
-    remove_files(entries.into_iter().flatten().flatten().map(|entry| entry.path()).collect());
+    let directory = work_dir.join(VOLUMES).join(REMOVED);
+    let listed =
+        fs::read_dir(&directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    match listed {
+        Ok(leftovers) => remove_files(leftovers),
+        // This agent has never destroyed a volume.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => {
+            let directory = directory.display();
+            tracing::warn!(%directory, %error, "destroyed volumes may still use disk space");
+        }
+    }
 }
 
 /// Renames the directory of a volume. Returns the new path; none if the volume has no directory.

@@ -1,5 +1,8 @@
 //! Removes volumes of the engine. `creation` creates those that a container needs, `user_access` lets a container
 //! that is not root use them, and `data` finds their files.
+//!
+//! The other submodules serve backups: `scratch` tries a service on a backup, and `dumps` takes and loads dumps.
+//! [`Reaper`] is the client with which commands clean up an engine without a running agent.
 
 mod commands;
 pub(super) mod creation;

@@ -54,9 +54,12 @@ impl VolumeSettings {
         names.retain(|name| self.options.get(*name) != other.options.get(*name));
         names.sort_unstable();
         names.dedup();
-        let options = names.iter().map(|name| format!("driver_opts.{name}"));
-        let driver = (self.driver != other.driver).then(|| "driver".to_owned());
-        driver.into_iter().chain(options).collect::<Vec<_>>().join(", ")
+        let mut keys = Vec::new();
+        if self.driver != other.driver {
+            keys.push("driver".to_owned());
+        }
+        keys.extend(names.iter().map(|name| format!("driver_opts.{name}")));
+        keys.join(", ")
     }
 }
 

@@ -16,7 +16,6 @@ use mesita_os::files;
 use mesita_registry::core::{Change, Command, Standing, State, TokenEntry};
 use mesita_transport::{Authority, Token, secret_digest};
 use mesita_volumes::cluster_archive::{ClusterFolder, ClusterState};
-use mesita_volumes::encryption::wrong_key;
 
 use super::ARCHIVES;
 use super::recovery::{RecoveryError, at, failed, restore_with};
@@ -41,10 +40,12 @@ impl StoredCluster {
         let (folder, name) = ClusterFolder::find(bucket, login, keys).map_err(failed)?;
         let address =
             format!("{}cluster/{}/{name}", BackupStore::S3(folder.bucket.clone()), folder.cluster_id);
-        let stored = folder.get_state(&name).map_err(|error| match error == wrong_key() {
-            true => failed(format!("the key does not open {address}; use the file that `mesita volume backup-key` wrote for this cluster")),
-            false => failed(format!("{address}: {error}")),
-        })?;
+        let stored = folder.get_state(&name).map_err(|error| failed(format!("{address}: {error}")))?;
+        let Some(stored) = stored else {
+            return Err(failed(format!(
+                "the key does not open {address}; use the file that `mesita volume backup-key` wrote for this cluster"
+            )));
+        };
         let snapshot =
             Snapshot::decode(&stored.snapshot).map_err(|problem| failed(format!("{address}: {problem}")))?;
         Ok(Self { folder, stored, snapshot })

@@ -92,7 +92,8 @@ impl BucketObject {
     /// The store refuses or does not answer.
     pub fn download(&self) -> Result<impl Read> {
         let found = self.wait(self.store.get(&self.key))?;
-        let (tag, rest) = (found.meta.e_tag.clone(), Bytes::new());
+        let tag = found.meta.e_tag.clone();
+        let rest = Bytes::new();
         Ok(Download { object: self, tag, body: found.into_stream(), rest, received: 0, requested_at: 0 })
     }
 
@@ -101,11 +102,11 @@ impl BucketObject {
     /// # Errors
     /// The store refuses or does not answer.
     pub fn list_below(&self) -> Result<Vec<String>> {
-        let (all, first): (Vec<_>, _) =
-            (self.wait(self.store.list(Some(&self.key)).try_collect())?, format!("{}/", self.key));
+        let all: Vec<_> = self.wait(self.store.list(Some(&self.key)).try_collect())?;
+        let prefix = format!("{}/", self.key);
         Ok(all
             .iter()
-            .filter_map(|one| one.location.as_ref().strip_prefix(&first))
+            .filter_map(|one| one.location.as_ref().strip_prefix(&prefix))
             .map(str::to_owned)
             .collect())
     }
@@ -115,7 +116,9 @@ impl BucketObject {
     /// # Errors
     /// The store refuses or does not answer.
     pub fn remove(&self) -> Result<()> {
-        self.wait(self.store.delete(&self.key)).inspect(|()| self.abort_uploads(None))
+        self.wait(self.store.delete(&self.key))?;
+        self.abort_uploads(None);
+        Ok(())
     }
 
     /// Aborts the uploads of this object that a crash or a lost answer has left. Not every login may list them.
@@ -154,6 +157,7 @@ fn part_bytes(size: DataSize) -> usize {
     usize::try_from(expected).unwrap_or(usize::MAX).div_ceil(MAX_PARTS / 2)
 }
 
+/// A multipart upload.
 struct Upload<'a> {
     object: &'a BucketObject,
     id: String,
@@ -166,16 +170,23 @@ struct Upload<'a> {
 
 impl Upload<'_> {
     fn send_part(&mut self) -> Result<()> {
-        self.failure.clone().map_or(Ok(()), Err)?;
-        let (BucketObject { store, key, .. }, part) = (self.object, std::mem::take(&mut self.part));
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
+        let BucketObject { store, key, .. } = self.object;
+        let part = std::mem::take(&mut self.part);
         let sent = self.object.wait(store.put_part(key, &self.id, self.sent.len(), part.into()));
-        self.sent.push(sent.inspect_err(|error| self.failure = Some(error.clone()))?);
+        if let Err(error) = &sent {
+            self.failure = Some(error.clone());
+        }
+        self.sent.push(sent?);
         Ok(())
     }
 
     fn complete(&mut self) -> Result<()> {
         self.send_part()?;
-        let (BucketObject { store, key, .. }, parts) = (self.object, std::mem::take(&mut self.sent));
+        let BucketObject { store, key, .. } = self.object;
+        let parts = std::mem::take(&mut self.sent);
         self.object.wait(store.complete_multipart(key, &self.id, parts)).map(drop)
     }
 }
@@ -193,7 +204,8 @@ impl Write for Upload<'_> {
     }
 }
 
-/// The library continues a broken download, too, but counts its attempts and their time from the first byte, and notices no stall.
+/// A download that resumes after a failure. The library can do that, too, but it counts its attempts and their time from the
+/// first byte, and notices no stall.
 struct Download<'a> {
     object: &'a BucketObject,
     /// The version of the object.
@@ -217,10 +229,13 @@ impl Download<'_> {
                 Ok(Some(Err(error))) => transport.failure(&error),
                 Err(late) => transport.failure(&late),
             };
-            if error.is_lasting || std::mem::replace(&mut self.requested_at, self.received) == self.received {
+            // A request that has brought no byte is not repeated.
+            if error.is_lasting || self.requested_at == self.received {
                 return Err(error);
             }
-            let (range, if_match) = (Some(GetRange::Offset(self.received)), self.tag.clone());
+            self.requested_at = self.received;
+            let range = Some(GetRange::Offset(self.received));
+            let if_match = self.tag.clone();
             let rest = store.get_opts(key, GetOptions { range, if_match, ..GetOptions::default() });
             self.body = self.object.wait(rest)?.into_stream();
         }

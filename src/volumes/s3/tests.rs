@@ -71,7 +71,8 @@ impl Content {
             Some(Fault::Refuses(status, code)) => refused(status, code),
             _ => self.carry_out(call, head, body),
         };
-        let (length, tag) = (answer.len(), self.object.len());
+        let length = answer.len();
+        let tag = self.object.len();
         match fault {
             Some(Fault::Silent) => return Vec::new(),
             Some(Fault::BreaksAfter(bytes)) => answer.truncate(bytes),
@@ -86,7 +87,8 @@ impl Content {
     }
 
     fn carry_out(&mut self, call: &str, head: &str, body: Vec<u8>) -> (u16, String, Vec<u8>) {
-        let (id, mut inside) = (after(head, "uploadId=").unwrap_or_default(), "<ETag>e</ETag>".to_owned());
+        let id = after(head, "uploadId=").unwrap_or_default();
+        let mut inside = "<ETag>e</ETag>".to_owned();
         match call {
             "part" | "complete" if !self.uploads.contains_key(id) => return refused(404, "NoSuchUpload"),
             "part" if after(head, "content-md5: ") != Some(&STANDARD.encode(Md5::digest(&body))) => {
@@ -127,7 +129,8 @@ impl Content {
 }
 
 async fn serve(stream: TcpStream, content: &Mutex<Content>, rule: Rule) {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head).await.unwrap() > 2 {}
     let mut body = vec![0; after(&head, "content-length: ").map_or(0, |length| length.parse().unwrap())];
     stream.read_exact(&mut body).await.unwrap();
@@ -144,9 +147,11 @@ struct TestStore {
 
 impl TestStore {
     fn start(rule: Rule) -> Self {
-        let (runtime, content) = (Runtime::new().unwrap(), Arc::new(Mutex::default()));
+        let runtime = Runtime::new().unwrap();
+        let content = Arc::new(Mutex::default());
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (url, served) = (format!("http://{}", listener.local_addr().unwrap()), Arc::clone(&content));
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let served = Arc::clone(&content);
         runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 serve(stream, &served, rule).await;
@@ -159,7 +164,8 @@ impl TestStore {
     fn object_at(&self, endpoint: &str, login: &str) -> Result<BucketObject> {
         let [endpoint, region, bucket, prefix, secret] =
             [endpoint, "eu", "backups", "", "backup/s3"].map(str::to_owned);
-        let (place, _inside) = (Bucket { endpoint, region, bucket, prefix, secret }, self.runtime.enter());
+        let place = Bucket { endpoint, region, bucket, prefix, secret };
+        let _inside = self.runtime.enter();
         let transport =
             Transport::new(&place, KEY, login, Matcher::builder().all(&self.url).build(), &self.meter)?;
         let backoff = BackoffConfig { init_backoff: Duration::from_millis(1), ..RETRIES.backoff };
@@ -215,7 +221,8 @@ fn a_failed_upload_leaves_nothing_and_says_whether_another_one_can_succeed() {
     ];
     for (rule, code, attempts, is_lasting) in cases {
         let store = TestStore::start(rule);
-        let (error, content) = (store.upload().unwrap_err(), store.content());
+        let error = store.upload().unwrap_err();
+        let content = store.content();
         assert!(error.reason.ends_with(&format!("for s3://backups/db/a.tar: {code}")), "{error}");
         assert_eq!((error.is_lasting, content.count("part")), (is_lasting, attempts), "{error}");
         assert!(content.object.is_empty() && content.uploads.is_empty());
@@ -263,7 +270,8 @@ fn a_download_continues_for_as_long_as_it_makes_progress() {
         (call == "get").then_some(Fault::BreaksAfter(if count <= 12 { 50 } else { 0 }))
     });
     store.upload().unwrap();
-    let (object, mut read) = (store.object(), Vec::new());
+    let object = store.object();
+    let mut read = Vec::new();
     object.download().unwrap().read_to_end(&mut read).unwrap();
     assert_eq!((read, store.content().count("get")), (archive(), 11));
     assert!(object.download().unwrap().read_to_end(&mut Vec::new()).is_err(), "a part is not the whole");

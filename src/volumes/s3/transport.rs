@@ -1,4 +1,4 @@
-//! Sends the requests of `object_store` with the HTTP client of mesita, and says which failures may pass.
+//! Sends the requests of `object_store` with the HTTP client of mesita, and says which failures are transient.
 //!
 //! Each attempt gets `Content-MD5` and its signature here. Buckets with Object Lock demand a checksum, and unlike those of the
 //! library, this one is known to every store.
@@ -48,6 +48,12 @@ pub(super) struct Transport {
     meter: ProgressMeter,
 }
 
+/// What the store has answered.
+enum Answer {
+    Accepted(HttpResponse),
+    Refused(HttpError),
+}
+
 impl Transport {
     pub(super) fn new(
         place: &Bucket,
@@ -59,7 +65,7 @@ impl Transport {
         let Bucket { endpoint, region, bucket, secret, .. } = place;
         let unusable =
             |cause: &str| TransferError::lasting(format!("the endpoint {endpoint} cannot be used: {cause}"));
-        // The signer ends the thread if one of these does not fit into a header.
+        // The signer panics if one of these does not fit into a header.
         let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
         let url = Url::parse(endpoint).map_err(|error| unusable(&error.to_string()))?;
         if !["http", "https"].contains(&url.scheme()) || !is_word(region) || !is_word(bucket) {
@@ -140,11 +146,8 @@ impl Transport {
         })
     }
 
-    /// Sends a request once. The inner error is a refusal.
-    async fn attempt(
-        &self,
-        request: HttpRequest,
-    ) -> std::result::Result<std::result::Result<HttpResponse, HttpError>, AnyError> {
+    /// Sends a request once. An error means that no answer has come.
+    async fn attempt(&self, request: HttpRequest) -> std::result::Result<Answer, AnyError> {
         let is_download = request.method() == Method::GET && request.uri().query().is_none();
         let (mut head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
@@ -163,24 +166,25 @@ impl Transport {
         let (head, body) = response.into_parts();
         if is_download && head.status.is_success() {
             let body = body.map_err(move |error| {
-                // The body ends with its connection.
+                // The closure owns the connection, which must stay open while the body is read.
                 let _ = &connection;
                 HttpError::new(HttpErrorKind::Interrupted, error)
             });
-            return Ok(Ok(HttpResponse::from_parts(head, HttpResponseBody::new(body))));
+            return Ok(Answer::Accepted(HttpResponse::from_parts(head, HttpResponseBody::new(body))));
         }
         let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await?.to_bytes();
         let document = String::from_utf8_lossy(&body);
         // S3 may report an error after it has sent the status 200.
         if !head.status.is_success() || document.contains("<Error>") {
-            return Ok(Err(self.refusal(head.status, &document)));
+            return Ok(Answer::Refused(self.refusal(head.status, &document)));
         }
-        Ok(Ok(HttpResponse::from_parts(head, body.into())))
+        Ok(Answer::Accepted(HttpResponse::from_parts(head, body.into())))
     }
 
-    /// The rest of an error's document may repeat the signed request.
+    /// The error for a refusal. It has only the code and the message, because the rest of the document may repeat the signed request.
     fn refusal(&self, status: StatusCode, document: &str) -> HttpError {
-        let (Bucket { endpoint, bucket, .. }, code) = (&self.place, element(document, "Code"));
+        let Bucket { endpoint, bucket, .. } = &self.place;
+        let code = element(document, "Code");
         let said: String =
             code.into_iter().chain(element(document, "Message")).flat_map(|text| [": ", text]).collect();
         let reason = format!("{endpoint} answers {status} for s3://{bucket}/{}{said}", self.key);
@@ -214,10 +218,15 @@ impl HttpService for Transport {
         let periods = request.body().content_length().div_ceil(BYTES_PER_TIMEOUT).max(1);
         let timeout = REQUEST_TIMEOUT * u32::try_from(periods).unwrap_or(u32::MAX);
         let answer = tokio::time::timeout(timeout, self.attempt(request)).await;
-        answer.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
-            let silence = TransferError::passing(format!("{route} does not answer: {}", root_cause(&*error)));
-            HttpError::new(HttpErrorKind::Request, silence)
-        })?
+        match answer.unwrap_or_else(|late| Err(late.into())) {
+            Ok(Answer::Accepted(response)) => Ok(response),
+            Ok(Answer::Refused(refusal)) => Err(refusal),
+            Err(error) => {
+                let silence =
+                    TransferError::passing(format!("{route} does not answer: {}", root_cause(&*error)));
+                Err(HttpError::new(HttpErrorKind::Request, silence))
+            }
+        }
     }
 }
 

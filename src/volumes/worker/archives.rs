@@ -1,4 +1,7 @@
-//! Writes, reads and removes the archives of orders, wherever they are.
+//! Writes, reads and removes the archives of backups: in a directory of this node, on another node, or in S3.
+//!
+//! An *order* is the leader's request for one such step, and its *epoch* is the fencing token of the attempt. A backup is
+//! written from *snapshots*, which are local copies of the volumes. A restore unpacks into a [`Staging`] beside each volume.
 
 use std::io::{Read, Write};
 use std::path::PathBuf;
@@ -11,13 +14,18 @@ use mesita_api::volume_orders::{DataSize, TransferError, VolumeOrder};
 use super::connections::Request;
 use super::steps::sum;
 use super::{Worker, uploads};
-use crate::{ProgressMeter, Result, Staging, archive, blocking, encryption, files, link, measure, s3};
+use crate::{
+    IfMissing, Place, ProgressMeter, Result, Staging, UnknownFiles, archive, blocking, encryption, files,
+    link, measure, s3,
+};
 
 /// The secrets that come with an order.
 pub(super) struct StoreAccess {
+    /// For an S3 store.
     pub(super) login: Option<String>,
     /// Public keys for an order that writes, and private ones for one that reads.
     pub(super) keys: String,
+    /// How to load a database dump. The tasks in it have the secrets of their services.
     pub(super) load: LoadSettings,
 }
 
@@ -33,6 +41,13 @@ enum ArchivePlace {
     Here(PathBuf),
     OtherNode(Connection),
     Bucket(Box<s3::BucketObject>),
+}
+
+/// A volume that a restore fills.
+struct RestoreTarget {
+    name: String,
+    place: Place,
+    unknown: UnknownFiles,
 }
 
 impl OpenArchive {
@@ -75,6 +90,7 @@ impl Worker {
             (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::BucketObject::new(
                 bucket,
                 &file.name,
+                // An empty login is refused with the name of the missing secret.
                 login.as_deref().unwrap_or_default(),
                 meter,
             )?)),
@@ -83,9 +99,11 @@ impl Worker {
             }
             (_, None) => ArchivePlace::Here(self.archive_path(&order.agent_id, file)?),
         };
-        Ok(OpenArchive { place, keys: file.is_encrypted().then(|| keys.clone()) })
+        let keys = if file.is_encrypted() { Some(keys.clone()) } else { None };
+        Ok(OpenArchive { place, keys })
     }
 
+    /// Writes the snapshots of an order into its archive.
     pub(super) async fn store(
         &self,
         order: &VolumeOrder,
@@ -93,7 +111,7 @@ impl Worker {
         access: &StoreAccess,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        // This comes before the first word to the store, which may never answer.
+        // Free the place of the snapshots for the next backup first, because the store may never answer.
         let snapshots = self.set_snapshots_aside(order).await?;
         let OpenArchive { place, keys } = self.open_archive(order, file, access, meter).await?;
         let roots = Vec::from_iter(snapshots.iter().map(|(_, place)| place.data.clone()));
@@ -103,13 +121,13 @@ impl Worker {
         let size = move || -> Result<DataSize> {
             roots.iter().try_fold(DataSize::default(), |size, root| Ok(sum(size, measure(root, &counter)?)))
         };
-        let is_dump = file.is_dump();
+        let format = if file.is_dump() { archive::DUMP_FORMAT } else { archive::FORMAT };
         let write = move |to: &mut dyn Write| {
             // No other order may change or remove the snapshots meanwhile.
             let _locks =
                 snapshots.iter().map(|(_, place)| uploads::lock(place, epoch)).collect::<Result<Vec<_>>>()?;
             let volumes: Vec<_> = snapshots.into_iter().map(|(name, place)| (name, place.data)).collect();
-            let plain = |to: &mut dyn Write| archive::write_snapshots(&volumes, is_dump, to, &meter);
+            let plain = |to: &mut dyn Write| archive::write_in_format(&volumes, format, to, &meter);
             let Some(keys) = keys else { return plain(to) };
             Ok(DataSize { bytes: encryption::encrypt(&keys, to, plain)?, ..DataSize::default() })
         };
@@ -122,6 +140,8 @@ impl Worker {
         }
     }
 
+    /// Unpacks and checks an archive, and seals the result; a later order installs it. `replaces` names the volumes that the
+    /// cluster knows here. With `refuses_other_volume`, the archive must have been made of the same volumes.
     pub(super) async fn fetch(
         &self,
         order: &VolumeOrder,
@@ -134,27 +154,31 @@ impl Worker {
         // An earlier attempt may still load a dump.
         #[cfg(feature = "docker")]
         self.release_containers(order).await?;
-        let (mut places, epoch, counter) = (Vec::new(), order.epoch, meter.clone());
+        let mut targets = Vec::new();
+        let epoch = order.epoch;
+        let counter = meter.clone();
         for volume in &order.volumes {
-            places.push((
-                volume.name.clone(),
-                self.needed_place(&order.agent_id, volume, true).await?,
-                replaces.contains(&volume.name),
-            ));
+            targets.push(RestoreTarget {
+                name: volume.name.clone(),
+                place: self.needed_place(&order.agent_id, volume, IfMissing::Create).await?,
+                unknown: UnknownFiles::of(&volume.name, replaces),
+            });
         }
         let unpack = move |from: &mut dyn Read| {
             let mut stagings =
-                places.iter().map(|(_, place, _)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
-            // A late order must not undo what the next step counts on.
+                targets.iter().map(|target| target.place.lock_for(epoch)).collect::<Result<Vec<_>>>()?;
+            // A repeated order must not empty the copies that the next step installs.
             if stagings.iter().all(Staging::is_sealed) {
                 return Ok(None);
             }
-            let opened = places.iter().zip(&mut stagings).map(|((name, _, may_replace), staging)| {
-                Ok((name.clone(), staging.open(*may_replace, true)?))
-            });
-            let manifest = archive::read(from, &opened.collect::<Result<Vec<_>>>()?, &counter)?;
-            let problem = places.iter().find_map(|(name, ..)| other_volume_problem(name, &manifest.volumes));
-            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
+            let mut roots = Vec::new();
+            for (target, staging) in targets.iter().zip(&mut stagings) {
+                roots.push((target.name.clone(), staging.open_empty(target.unknown)?));
+            }
+            let manifest = archive::read(from, &roots, &counter)?;
+            let problem =
+                targets.iter().find_map(|target| other_volume_problem(&target.name, &manifest.volumes));
+            if refuses_other_volume && let Some(problem) = &problem {
                 return Err(TransferError::lasting(format!("{problem}; {OTHER_VOLUME_REMEDY}")));
             }
             Ok(Some((manifest, stagings, problem.is_some())))

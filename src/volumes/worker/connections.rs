@@ -1,4 +1,9 @@
-//! The connections between workers. Each begins with a [`Request`]; then an answer or a link follows.
+//! The connections between the volume workers of nodes. Each begins with a [`Request`]; then an answer or a stream of files follows.
+//!
+//! An *order* is one step of a transfer, and only a master may give one. A node accepts data from another node only for an order
+//! that a master has announced with [`Request::Expect`].
+
+use std::path::PathBuf;
 
 use async_trait::async_trait;
 use mesita_api::interfaces::volumes::{Connection, OwnWorker};
@@ -10,9 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::archives::StoreAccess;
 use super::copies::VolumeStore;
 use super::places::identity;
+use super::users::AllowedUsers;
 use super::{SentOrder, Worker};
 use crate::link::{self, read_message, write_message};
-use crate::{ProgressMeter, Result, files};
+use crate::{IfMissing, ProgressMeter, Result, UnknownFiles, files};
 
 /// How long a node may take to say what it wants.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
@@ -36,12 +42,28 @@ pub enum Request {
     Archive(VolumeOrder),
 }
 
+/// Who has opened a connection.
+#[derive(Clone, Copy)]
+enum Peer {
+    ThisNode,
+    /// A node with the certificate of a master. It may have lost that role since.
+    Master(NodeId),
+    Agent(NodeId),
+}
+
+/// What this node does with the archive at a path.
+enum ArchiveTransfer {
+    Send(PathBuf),
+    Receive(PathBuf),
+}
+
 impl Worker {
     /// Opens a connection to the worker beside an agent, which may be this one.
     pub async fn connect(&self, agent_id: &str, request: &Request) -> Result<Connection> {
         let mut connection = if self.has_agent(agent_id) {
-            let ((near, far), worker) = (link::pipe(), self.clone());
-            tokio::spawn(async move { worker.answer(None, far).await });
+            let (near, far) = link::pipe();
+            let worker = self.clone();
+            tokio::spawn(async move { worker.answer(Peer::ThisNode, far).await });
             near
         } else {
             let credentials = self.0.cluster.get().and_then(|cluster| cluster.credentials.as_ref());
@@ -60,12 +82,8 @@ impl Worker {
         Ok(connection)
     }
 
-    /// Answers a connection. `peer` is another node, with whether it is a master.
-    fn answer(
-        &self,
-        peer: Option<(NodeId, bool)>,
-        mut connection: Connection,
-    ) -> mesita_base::future::BoxFuture<'_, ()> {
+    /// Answers a connection.
+    fn answer(&self, peer: Peer, mut connection: Connection) -> mesita_base::future::BoxFuture<'_, ()> {
         Box::pin(async move {
             let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, read_message(&mut connection)).await {
                 Ok(Ok(request)) => self.answer_request(request, peer, connection).await,
@@ -79,26 +97,18 @@ impl Worker {
         })
     }
 
-    async fn answer_request(
-        &self,
-        request: Request,
-        peer: Option<(NodeId, bool)>,
-        mut connection: Connection,
-    ) -> Result<()> {
-        let is_master = peer.is_none_or(|(node, is_master)| is_master && self.0.node.is_master(node));
+    async fn answer_request(&self, request: Request, peer: Peer, mut connection: Connection) -> Result<()> {
+        let is_master = match peer {
+            Peer::ThisNode => true,
+            Peer::Master(node) => self.0.node.is_master(node),
+            Peer::Agent(_) => false,
+        };
         let written = match request {
             Request::Volume(order, index, source) => {
                 return self.receive_volume(self.announced(&order, peer), index, &source, connection).await;
             }
             Request::Archive(order) => {
-                let found = self.announced(&order, peer).and_then(|order| {
-                    let (agent_id, file) = order
-                        .peer()
-                        .zip(order.file())
-                        .ok_or_else(|| TransferError::lasting("the order has no archive"))?;
-                    Ok((self.archive_path(agent_id, file)?, matches!(order.step, Step::Store(_))))
-                });
-                return serve_archive(found, connection).await;
+                return serve_archive(self.archive_of(&order, peer), connection).await;
             }
             _ if !is_master => return Err(TransferError::passing("only a master may give orders")),
             Request::File(FileAccess { agent, name, upload }) => {
@@ -110,11 +120,8 @@ impl Worker {
                     },
                     name,
                 };
-                return serve_archive(
-                    self.archive_path(&agent, &file).map(|path| (path, upload)),
-                    connection,
-                )
-                .await;
+                let transfer = if upload { ArchiveTransfer::Receive } else { ArchiveTransfer::Send };
+                return serve_archive(self.archive_path(&agent, &file).map(transfer), connection).await;
             }
             Request::Order(order, login) => {
                 write_message(&mut connection, &self.take_order(order, login, String::new()).await).await
@@ -141,16 +148,34 @@ impl Worker {
     }
 
     /// The order that a master has announced, if the peer is the node of its agent.
-    fn announced(&self, order: &VolumeOrder, peer: Option<(NodeId, bool)>) -> Result<VolumeOrder> {
-        let is_sender = peer.is_none_or(|(node, _)| {
-            self.0.node.node_of(&order.agent_id).is_some_and(|sender| sender.id == node)
-        });
-        self.jobs()
-            .expected(order)
-            .filter(|_| is_sender)
-            .ok_or_else(|| TransferError::passing("the other node does not expect this transfer"))
+    fn announced(&self, order: &VolumeOrder, peer: Peer) -> Result<VolumeOrder> {
+        let is_sender = match peer {
+            Peer::ThisNode => true,
+            Peer::Master(node) | Peer::Agent(node) => {
+                self.0.node.node_of(&order.agent_id).is_some_and(|sender| sender.id == node)
+            }
+        };
+        match self.jobs().expected(order) {
+            Some(announced) if is_sender => Ok(announced),
+            _ => Err(TransferError::passing("the other node does not expect this transfer")),
+        }
     }
 
+    /// The archive on this node that the announced order of another node writes or reads.
+    fn archive_of(&self, order: &VolumeOrder, peer: Peer) -> Result<ArchiveTransfer> {
+        let order = self.announced(order, peer)?;
+        let (Some(agent_id), Some(file)) = (order.peer(), order.file()) else {
+            return Err(TransferError::lasting("the order has no archive"));
+        };
+        let path = self.archive_path(agent_id, file)?;
+        match order.step {
+            Step::Store(_) => Ok(ArchiveTransfer::Receive(path)),
+            _ => Ok(ArchiveTransfer::Send(path)),
+        }
+    }
+
+    /// Receives the volume at `index` of an order. `source` identifies the sender's directory. Each refusal, also an error in
+    /// `order`, goes to the sender over the connection.
     async fn receive_volume(
         &self,
         order: Result<VolumeOrder>,
@@ -165,36 +190,41 @@ impl Worker {
             else {
                 return Err(TransferError::lasting("the order has no such volume"));
             };
-            let place = self.needed_place(to, volume, true).await?;
+            let place = self.needed_place(to, volume, IfMissing::Create).await?;
             if identity(&place.data) == source {
                 return Err(TransferError::lasting(
                     "both nodes use the same Docker engine, so the volume is there already",
                 ));
             }
-            self.check_unused(to, volume, &volume.name, !is_final).await?;
+            let allowed = if *is_final { AllowedUsers::None } else { AllowedUsers::OwnTasks };
+            self.check_unused(to, volume, &volume.name, allowed).await?;
             let store = VolumeStore::new(self, &self.work_directory(to)?, volume, &ProgressMeter::default());
-            let displaced = self.jobs().begin_incoming(order.epoch, &volume.name)?;
-            Ok((place, order.epoch, replaces.contains(&volume.name), store, displaced))
+            let cancelled = self.jobs().begin_incoming(order.epoch, &volume.name)?;
+            Ok((place, order.epoch, UnknownFiles::of(&volume.name, replaces), store, cancelled))
         };
-        let (place, epoch, may_replace, mut store, mut displaced) = match prepared.await {
+        let (place, epoch, unknown, mut store, mut cancelled) = match prepared.await {
             Ok(prepared) => prepared,
             Err(error) => return link::run(connection, |_| Err(error)).await,
         };
         let receive = move |link| {
-            crate::receive(link, &place, epoch, may_replace, move |staging| store.install(staging, epoch))
+            crate::receive(link, &place, epoch, unknown, move |staging| store.install(staging, epoch))
         };
         tokio::select! {
             received = link::run(connection, receive) => received,
-            _ = displaced.changed() => Err(TransferError::passing("another order has ended the copy")),
+            _ = cancelled.changed() => Err(TransferError::passing("another order has ended the copy")),
         }
     }
 }
 
-/// Sends the archive at a path, or receives it if the flag is set.
-async fn serve_archive(found: Result<(std::path::PathBuf, bool)>, connection: Connection) -> Result<()> {
+/// Sends or receives an archive. An error in `found` goes to the other side.
+async fn serve_archive(found: Result<ArchiveTransfer>, connection: Connection) -> Result<()> {
     let served = link::run(connection, move |link| match found? {
-        (path, true) => files::receive(link, |from| files::create(&path, |to| files::copy(from, to, &path))),
-        (path, false) => files::send(link, |to| files::copy(&mut files::open(&path)?, to, &path)),
+        ArchiveTransfer::Receive(path) => {
+            files::receive(link, |from| files::create(&path, |to| files::copy(from, to, &path)))
+        }
+        ArchiveTransfer::Send(path) => {
+            files::send(link, |to| files::copy(&mut files::open(&path)?, to, &path))
+        }
     });
     served.await.map(drop)
 }
@@ -202,6 +232,7 @@ async fn serve_archive(found: Result<(std::path::PathBuf, bool)>, connection: Co
 #[async_trait]
 impl OwnWorker for Worker {
     async fn serve(&self, peer: NodeId, is_master: bool, connection: Connection) {
-        self.answer(Some((peer, is_master)), connection).await;
+        let peer = if is_master { Peer::Master(peer) } else { Peer::Agent(peer) };
+        self.answer(peer, connection).await;
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Each first writes the names of its containers into a file of its epoch. So the clean-up after the transfer undoes the step
 //! even if that was cancelled, or the node was killed in its middle.
+//!
+//! An *order* is the leader's request for a step, and its *epoch* is the number of the attempt. A *snapshot* is a local copy of
+//! a volume. The *scratch* container is a copy of the service's container that runs on an unpacked backup.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Worker;
 use super::archives::OpenArchive;
-use crate::{ProgressMeter, Result, archive, blocking, failed};
+use crate::error::with_cleanup;
+use crate::{ProgressMeter, Result, UnknownFiles, archive, blocking, failed};
 
 /// The containers on which a step acts.
 #[derive(Default, Serialize, Deserialize)]
@@ -34,35 +38,39 @@ impl Worker {
         order: &VolumeOrder,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        let (worker, order, meter) = (self.clone(), order.clone(), meter.clone());
+        let worker = self.clone();
+        let order = order.clone();
+        let meter = meter.clone();
         let work = tokio::spawn(async move {
             let copied = Box::pin(worker.pause_and_copy(&order, &meter)).await;
             let released = worker.release_containers(&order).await;
-            copied.and_then(|size| released.map(|()| size))
+            with_cleanup(copied, released)
         });
         work.await.unwrap_or_else(crate::error::crashed)
     }
 
     async fn pause_and_copy(&self, order: &VolumeOrder, meter: &ProgressMeter) -> Result<DataSize> {
         self.check_all_unused(order).await?;
-        // A volume that an interrupted attempt has completed is of another moment than the others would be.
+        // Reopen the snapshots that an interrupted attempt has completed: all volumes must be of the same pause.
         for volume in &order.volumes {
-            let (snapshot, epoch) = (self.snapshot(&order.agent_id, volume)?, order.epoch);
-            blocking(move || snapshot.claim(epoch)?.open(true, false)).await?;
+            let snapshot = self.snapshot(&order.agent_id, volume)?;
+            let epoch = order.epoch;
+            blocking(move || snapshot.lock_for(epoch)?.open(UnknownFiles::Replace)).await?;
         }
         let paused = self.running_users(order).await?;
-        self.hold(order, HeldContainers { paused: paused.clone(), scratch: None }).await?;
+        self.record_containers(order, HeldContainers { paused: paused.clone(), scratch: None }).await?;
         for container in &paused {
-            self.0.engine.set_paused(container, true).await?;
+            self.0.engine.pause(container).await?;
         }
         let size = self.for_each_volume(order, meter).await?;
-        let mut was_still = self.running_users(order).await? == paused;
+        let mut stayed_paused = self.running_users(order).await? == paused;
         for container in &paused {
-            was_still &= self.0.engine.set_paused(container, false).await?;
+            stayed_paused &= self.0.engine.unpause(container).await?;
         }
-        was_still
-            .then_some(size)
-            .ok_or_else(|| TransferError::passing("a container has started or ended during the pause"))
+        if !stayed_paused {
+            return Err(TransferError::passing("a container has started or ended during thepause"));
+        }
+        Ok(size)
     }
 
     async fn running_users(&self, order: &VolumeOrder) -> Result<BTreeSet<String>> {
@@ -82,25 +90,28 @@ impl Worker {
         load: &LoadSettings,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        let name = self.hold_scratch(order).await?;
-        let places = order
-            .volumes
-            .iter()
-            .map(|volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?)));
-        let (places, epoch, counter) = (places.collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
+        let name = self.record_scratch(order).await?;
+        let mut places = Vec::new();
+        for volume in &order.volumes {
+            places.push((volume.name.clone(), self.snapshot(&order.agent_id, volume)?));
+        }
+        let epoch = order.epoch;
+        let counter = meter.clone();
         let unpacking = from.read(move |from| {
-            let mut locks = places.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
-            let roots = places
-                .into_iter()
-                .zip(&mut locks)
-                .map(|((name, _), lock)| Ok((name, lock.open(true, true)?)));
-            let roots = roots.collect::<Result<Vec<_>>>()?;
+            let mut locks = Vec::new();
+            let mut roots = Vec::new();
+            for (name, place) in places {
+                let mut staging = place.lock_for(epoch)?;
+                roots.push((name, staging.open_empty(UnknownFiles::Replace)?));
+                locks.push(staging);
+            }
             Ok((archive::read(from, &roots, &counter)?, roots, locks))
         });
         let (archive::Manifest { format, bytes, .. }, roots, locks) = unpacking.await?;
         let size = DataSize { bytes, ..DataSize::default() };
         if format == archive::DUMP_FORMAT {
-            return Box::pin(self.load_dump(order, locks, load, meter)).await.map(|_| size);
+            Box::pin(self.load_dump(order, locks, load, meter)).await?;
+            return Ok(size);
         }
         if bytes == 0 && command.is_none() {
             return Err(TransferError::lasting("it has no data, so a healthy service would prove nothing"));
@@ -110,22 +121,28 @@ impl Worker {
         let tried =
             Box::pin(self.0.engine.try_service(&name, &roots.into_iter().collect(), &work, command)).await;
         let released = self.release_containers(order).await;
-        tried.and(released).map(|()| size)
+        with_cleanup(tried, released)?;
+        Ok(size)
     }
 
     /// Records and returns the name for the copy of a service's container.
-    pub(super) async fn hold_scratch(&self, order: &VolumeOrder) -> Result<String> {
+    pub(super) async fn record_scratch(&self, order: &VolumeOrder) -> Result<String> {
         let volume = order.volumes.first().map_or("", |volume| &volume.name);
         let name = format!("mesita-verify-{volume}-{}", order.epoch);
-        self.hold(order, HeldContainers { scratch: Some(name.clone()), ..HeldContainers::default() }).await?;
+        self.record_containers(
+            order,
+            HeldContainers { scratch: Some(name.clone()), ..HeldContainers::default() },
+        )
+        .await?;
         Ok(name)
     }
 
     /// Records the containers of a step, after it has undone what an earlier attempt has left.
-    async fn hold(&self, order: &VolumeOrder, held: HeldContainers) -> Result<()> {
+    async fn record_containers(&self, order: &VolumeOrder, held: HeldContainers) -> Result<()> {
         self.release_containers(order).await?;
-        let (spool, name, text) =
-            (self.spool(&order.agent_id)?, file_name(order), serde_json::json!(held).to_string());
+        let spool = self.spool(&order.agent_id)?;
+        let name = file_name(order);
+        let text = serde_json::json!(held).to_string();
         blocking(move || {
             files::write_private(&spool, &name, text.as_bytes())
                 .map_err(|error| failed("write to", &spool, error))
@@ -142,7 +159,7 @@ impl Worker {
                 read => read.map_err(|error| failed("read", &path, error))?,
             };
         for container in &held.paused {
-            self.0.engine.set_paused(container, false).await?;
+            self.0.engine.unpause(container).await?;
         }
         if let Some(name) = &held.scratch {
             self.0.engine.remove_scratch(name).await?;

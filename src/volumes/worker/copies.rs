@@ -2,13 +2,17 @@
 //!
 //! A copy of a Docker volume that is set aside is a volume of its own, so no removal of the first takes it along, and a user can
 //! mount it. One of a persistent volume is in the agent's directory `volumes/copies`.
+//!
+//! Tasks get the *mounted* copy; older ones are *set aside*. A *stamp* is the id in a copy's metadata. A *claim* says which copy
+//! the leader expects here, and a *survey* is the inventory with which the node answers. A volume is *unmanaged* if the node
+//! cannot reach its files.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use mesita_agent::core::copies::{self, CopyStore, LocalCopies, Mounted, Position};
+use mesita_agent::core::copies::{self, CopyStore, LocalCopies, Mounted, Position, VolumeKind};
 use mesita_api::copies::{CopyContents, CopyMetadata, Survey, VolumeClaim, set_aside_name};
 use mesita_api::interfaces::volumes::LaunchGuard;
 use mesita_api::transfers::Volume;
@@ -16,8 +20,8 @@ use mesita_api::volume_orders::TransferError;
 use tokio::runtime::Handle;
 
 use super::Worker;
-use super::places::{self, checked, set_aside_directory};
-use crate::{Place, ProgressMeter, Result, Staging, blocking, failed, remove_tree};
+use super::places::{self, checked_name, set_aside_directory};
+use crate::{IfMissing, Place, ProgressMeter, Result, Staging, blocking, failed, remove_tree};
 
 /// Label of a volume of the engine that is a copy which was set aside. Its value is the name of the volume.
 const COPY_OF: &str = "mesita/copy-of";
@@ -27,6 +31,7 @@ pub(super) struct VolumeStore {
     worker: Worker,
     work_dir: PathBuf,
     volume: Volume,
+    kind: VolumeKind,
     meter: ProgressMeter,
     runtime: Handle,
     lock: Option<File>,
@@ -34,9 +39,15 @@ pub(super) struct VolumeStore {
 
 impl VolumeStore {
     pub(super) fn new(worker: &Worker, work_dir: &Path, volume: &Volume, meter: &ProgressMeter) -> Self {
-        let (worker, work_dir, volume, meter) =
-            (worker.clone(), work_dir.to_owned(), volume.clone(), meter.clone());
-        Self { worker, work_dir, volume, meter, runtime: Handle::current(), lock: None }
+        Self {
+            worker: worker.clone(),
+            work_dir: work_dir.to_owned(),
+            volume: volume.clone(),
+            kind: VolumeKind::of_role(volume.role.as_deref()),
+            meter: meter.clone(),
+            runtime: Handle::current(),
+            lock: None,
+        }
     }
 
     fn of_claim(worker: &Worker, work_dir: &Path, claim: &VolumeClaim, meter: &ProgressMeter) -> Self {
@@ -48,15 +59,16 @@ impl VolumeStore {
     pub(super) fn source(&mut self) -> Result<(Place, String)> {
         let copies = self.read()?;
         let position = copies.source(&self.volume)?;
-        Ok((self.needed_place(position, self.volume.is_new)?, self.name(position)))
+        let if_missing = if self.volume.is_new { IfMissing::Create } else { IfMissing::Leave };
+        Ok((self.needed_place(position, if_missing)?, self.name(position)))
     }
 
     /// Mounts the complete copy of an order, and sets the mounted one aside.
     pub(super) fn install(&mut self, staging: &mut Staging, epoch: u64) -> Result<()> {
-        if staging.is_sealed() && !staging.is_installed() {
+        if staging.is_sealed() && !staging.is_installed()? {
             let volume = self.volume.clone();
             let metadata = copies::make_room(self, &volume, epoch)?;
-            self.needed_place(Position::Mounted, true)?.prepare_for(metadata.as_ref())?;
+            self.needed_place(Position::Mounted, IfMissing::Create)?.prepare_for(metadata.as_ref())?;
         }
         staging.install()
     }
@@ -68,31 +80,35 @@ impl VolumeStore {
         }
     }
 
-    fn place(&self, position: Position<'_>, creates: bool) -> Result<Option<Place>> {
+    fn place(&self, position: Position<'_>, if_missing: IfMissing) -> Result<Option<Place>> {
         if position == Position::Mounted {
-            return self.runtime.block_on(self.worker.place(&self.work_dir, &self.volume, creates));
+            return self.runtime.block_on(self.worker.place(&self.work_dir, &self.volume, if_missing));
         }
         let name = self.name(position);
-        if self.volume.role.is_some() {
+        if self.kind == VolumeKind::Persistent {
             return Ok(Some(places::set_aside_place(
-                &set_aside_directory(&self.work_dir).join(checked(&name)?),
+                &set_aside_directory(&self.work_dir).join(checked_name(&name)?),
             )));
         }
         let labels = BTreeMap::from([(COPY_OF.to_owned(), self.volume.name.clone())]);
         self.runtime.block_on(self.worker.place(
             &self.work_dir,
             &Volume { name, labels, ..Volume::default() },
-            creates,
+            if_missing,
         ))
     }
 
-    fn needed_place(&self, position: Position<'_>, creates: bool) -> Result<Place> {
-        self.place(position, creates)?.ok_or_else(|| places::missing(&self.name(position)))
+    fn needed_place(&self, position: Position<'_>, if_missing: IfMissing) -> Result<Place> {
+        self.place(position, if_missing)?.ok_or_else(|| places::missing(&self.name(position)))
     }
 
+    /// Takes the lock, repairs what a crash has left, and says what a task would get.
     fn mounted(&mut self) -> Result<Mounted> {
-        let place = match self.place(Position::Mounted, false) {
-            Err(error) if error.is_lasting && self.volume.role.is_none() => return Ok(Mounted::Unmanaged),
+        let place = match self.place(Position::Mounted, IfMissing::Leave) {
+            // The volume has a driver, or the engine keeps its files where this node cannot look.
+            Err(error) if error.is_lasting && self.kind == VolumeKind::Docker => {
+                return Ok(Mounted::Unmanaged);
+            }
             found => found?,
         };
         let Some(place) = place else { return Ok(Mounted::Absent) };
@@ -100,7 +116,10 @@ impl VolumeStore {
             let Some(lock) = place.lock_copies()? else { return Ok(Mounted::Unmanaged) };
             self.lock = Some(lock);
         }
-        place.repair(self.volume.role.is_none())?;
+        place.repair(match self.kind {
+            VolumeKind::Docker => IfMissing::Create,
+            VolumeKind::Persistent => IfMissing::Leave,
+        })?;
         Ok(match place.metadata()? {
             Some(metadata) => Mounted::Stamped(Box::new(metadata)),
             None if !place.exists()? => Mounted::Absent,
@@ -113,10 +132,10 @@ impl VolumeStore {
 impl CopyStore for VolumeStore {
     fn read(&mut self) -> Result<LocalCopies> {
         let mounted = self.mounted()?;
-        let places = match self.volume.role {
-            Some(_) => places::set_aside_places(&self.work_dir)?,
-            None if mounted == Mounted::Unmanaged => Vec::new(),
-            None => self
+        let places = match self.kind {
+            VolumeKind::Persistent => places::set_aside_places(&self.work_dir)?,
+            VolumeKind::Docker if mounted == Mounted::Unmanaged => Vec::new(),
+            VolumeKind::Docker => self
                 .runtime
                 .block_on(self.worker.engine_places(Some(format!("{COPY_OF}={}", self.volume.name))))?,
         };
@@ -132,28 +151,35 @@ impl CopyStore for VolumeStore {
     }
 
     fn is_in_use(&mut self, position: Position<'_>) -> Result<bool> {
-        match self.volume.role {
-            Some(_) if position != Position::Mounted => Ok(false),
-            Some(_) => self.runtime.block_on(self.worker.has_task_with(&self.work_dir, &self.volume.name)),
-            None => Ok(!self.runtime.block_on(self.worker.containers_with(&self.name(position)))?.is_empty()),
+        match self.kind {
+            VolumeKind::Persistent if position != Position::Mounted => Ok(false),
+            VolumeKind::Persistent => {
+                self.runtime.block_on(self.worker.has_task_with(&self.work_dir, &self.volume.name))
+            }
+            VolumeKind::Docker => {
+                Ok(!self.runtime.block_on(self.worker.containers_with(&self.name(position)))?.is_empty())
+            }
         }
     }
 
     fn write(&mut self, position: Position<'_>, metadata: &CopyMetadata) -> Result<()> {
-        self.needed_place(position, false)?.write_metadata(metadata)
+        self.needed_place(position, IfMissing::Leave)?.write_metadata(metadata)
     }
 
     fn set_aside(&mut self, metadata: &CopyMetadata) -> Result<()> {
-        let mounted = self.needed_place(Position::Mounted, false)?;
-        mounted.move_copy(&self.needed_place(Position::SetAside(&metadata.stamp.id), true)?, metadata)?;
+        let mounted = self.needed_place(Position::Mounted, IfMissing::Leave)?;
+        mounted.move_copy(
+            &self.needed_place(Position::SetAside(&metadata.stamp.id), IfMissing::Create)?,
+            metadata,
+        )?;
         tracing::info!(volume = %self.volume.name, copy = %metadata.stamp.id, "a copy of a volume is set aside");
-        mounted.repair(true)
+        mounted.repair(IfMissing::Create)
     }
 
     fn mount(&mut self, id: &str, metadata: &CopyMetadata) -> Result<()> {
         let position = Position::SetAside(id);
-        self.needed_place(position, false)?
-            .move_copy(&self.needed_place(Position::Mounted, true)?, metadata)?;
+        self.needed_place(position, IfMissing::Leave)?
+            .move_copy(&self.needed_place(Position::Mounted, IfMissing::Create)?, metadata)?;
         if let Err(error) = self.remove(position) {
             tracing::warn!(%error, "the empty place of a copy stays");
         }
@@ -161,15 +187,19 @@ impl CopyStore for VolumeStore {
     }
 
     fn measure(&mut self, position: Position<'_>) -> Result<CopyContents> {
-        self.needed_place(position, false)?.contents(&self.meter)
+        self.needed_place(position, IfMissing::Leave)?.contents(&self.meter)
     }
 
     fn remove(&mut self, position: Position<'_>) -> Result<()> {
-        if self.volume.role.is_none() {
+        if self.kind == VolumeKind::Docker {
             return self.runtime.block_on(self.worker.remove_from_engine(&self.name(position)));
         }
-        let data = self.needed_place(position, false)?.data;
-        let directory = data.parent().filter(|_| position != Position::Mounted).unwrap_or(&data);
+        let place = self.needed_place(position, IfMissing::Leave)?;
+        let directory = match position {
+            Position::Mounted => &place.data,
+            // This workspace contains the data.
+            Position::SetAside(_) => &place.workspace,
+        };
         remove_tree(directory).map_err(|error| failed("remove", directory, error))
     }
 
@@ -199,7 +229,8 @@ impl Worker {
         claims: &[VolumeClaim],
         meter: &ProgressMeter,
     ) -> Result<Survey> {
-        let (work_dir, mut survey) = (self.work_directory(agent_id)?, Survey::default());
+        let work_dir = self.work_directory(agent_id)?;
+        let mut survey = Survey::default();
         let of_engine = self.engine_places(None).await.unwrap_or_else(|error| {
             // Many machines have no engine. A claim for one of its volumes fails below.
             tracing::debug!(%error, "the volumes of the engine are not surveyed");
@@ -211,8 +242,8 @@ impl Worker {
         let others =
             others.into_iter().map(|(volume, role)| VolumeClaim { volume, role, ..VolumeClaim::default() });
         for claim in claims.iter().cloned().chain(others) {
-            let (mut store, name) =
-                (VolumeStore::of_claim(self, &work_dir, &claim, meter), claim.volume.clone());
+            let mut store = VolumeStore::of_claim(self, &work_dir, &claim, meter);
+            let name = claim.volume.clone();
             match blocking(move || copies::survey(&mut store, &claim)).await {
                 Ok(found) if found.mounted == Mounted::Unmanaged => survey.unmanaged.push(name),
                 Ok(found) => survey.copies.extend(copies::reported(&found)),

@@ -1,10 +1,14 @@
 //! The steps of a backup that is the output of a command. The dump takes the place of the snapshot, so it is stored as one.
+//!
+//! The command is one such as `pg_dump`. The *snapshot* is the local directory from which a backup's archive is written. A
+//! [`Staging`] is a locked directory that becomes a snapshot or a volume when it is complete.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesita_agent::core::copies::VolumeKind;
 use mesita_api::dumps::LoadSettings;
 use mesita_api::transfers::DumpCommands;
 use mesita_api::volume_orders::{DataSize, Step, TransferError, VolumeOrder};
@@ -13,8 +17,9 @@ use mesita_os::files::private_directory;
 use tokio::sync::mpsc;
 
 use super::Worker;
+use crate::error::with_cleanup;
 use crate::place::DUMP;
-use crate::{ProgressMeter, Result, Staging, blocking, failed, files};
+use crate::{IfMissing, ProgressMeter, Result, Staging, UnknownFiles, blocking, failed, files};
 
 /// Pieces of the output that wait for the disk.
 const WAITING_PIECES: usize = 32;
@@ -26,6 +31,7 @@ fn needs_one_volume() -> TransferError {
 }
 
 impl Worker {
+    /// Runs the dump command in the service, and makes its output the snapshot.
     pub(super) async fn dump(
         &self,
         order: &VolumeOrder,
@@ -33,22 +39,25 @@ impl Worker {
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
         let [volume] = &order.volumes[..] else { return Err(needs_one_volume()) };
-        let source = self.needed_place(&order.agent_id, volume, false).await?.data;
-        let (snapshot, epoch, meter) = (self.snapshot(&order.agent_id, volume)?, order.epoch, meter.clone());
+        let source = self.needed_place(&order.agent_id, volume, IfMissing::Leave).await?.data;
+        let snapshot = self.snapshot(&order.agent_id, volume)?;
+        let epoch = order.epoch;
+        let meter = meter.clone();
         let mut staging = blocking(move || {
-            let mut staging = snapshot.claim(epoch)?;
-            let root = staging.open(true, true)?;
-            // The load begins on this directory, and the service need not be root.
+            let mut staging = snapshot.lock_for(epoch)?;
+            let root = staging.open_empty(UnknownFiles::Replace)?;
+            // In a restore, this directory becomes the empty volume, so it needs the owner and the mode of the real one.
             let prepared = fs::metadata(source).and_then(|found| {
                 private_directory(&root.join(DUMP))?;
                 chown(&root, Some(found.uid()), Some(found.gid()))?;
                 fs::set_permissions(&root, found.permissions())
             });
-            prepared.map_err(|error| failed("prepare", &root, error)).map(|()| staging)
+            prepared.map_err(|error| failed("prepare", &root, error))?;
+            Ok(staging)
         })
         .await?;
-        let (directory, (sender, mut pieces)) =
-            (staging.incoming().join(DUMP), mpsc::channel::<Bytes>(WAITING_PIECES));
+        let directory = staging.incoming().join(DUMP);
+        let (sender, mut pieces) = mpsc::channel::<Bytes>(WAITING_PIECES);
         let path = directory.join(EngineVolumes::DUMP_OUTPUT);
         meter.begin("writing the dump", 0);
         let writing = blocking(move || {
@@ -62,12 +71,18 @@ impl Worker {
         });
         let (written, dumped) =
             tokio::join!(writing, self.0.engine.dump(&volume.name, commands, &directory, sender));
-        let bytes = written.and_then(|bytes| dumped.map(|()| bytes))?;
+        // A failed write also breaks the dump off, so its error is the cause.
+        let bytes = written?;
+        dumped?;
         if bytes == 0 {
             return Err(TransferError::lasting("the dump is empty; its command must print the data"));
         }
-        blocking(move || staging.sync().and_then(|()| staging.seal()).and_then(|()| staging.install()))
-            .await?;
+        blocking(move || {
+            staging.sync()?;
+            staging.seal()?;
+            staging.install()
+        })
+        .await?;
         Ok(DataSize { bytes, ..DataSize::default() })
     }
 
@@ -84,10 +99,11 @@ impl Worker {
         };
         let check = match &order.step {
             Step::Verify { command, .. } => command.as_deref(),
-            Step::Fetch { .. } if volume.role.is_none() => None,
+            Step::Fetch { .. } if VolumeKind::of_role(volume.role.as_deref()) == VolumeKind::Docker => None,
             _ => return Err(needs_one_volume()),
         };
-        let (name, root) = (self.hold_scratch(order).await?, staging.incoming());
+        let name = self.record_scratch(order).await?;
+        let root = staging.incoming();
         let (directory, staging) = blocking(move || Ok((staging.take_dump()?, staging))).await?;
         let masters = self.0.cluster.get().and_then(|cluster| cluster.archives.as_deref());
         meter.begin("loading the dump", 0);
@@ -103,10 +119,10 @@ impl Worker {
         let loaded = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut loading).await {
                 Ok(loaded) => break loaded,
-                Err(_) => meter.advance(1)?,
+                Err(_still_loading) => meter.advance(1)?,
             }
         };
-        loaded.and(self.release_containers(order).await)?;
+        with_cleanup(loaded, self.release_containers(order).await)?;
         blocking(move || staging.sync().map(|()| vec![staging])).await
     }
 }

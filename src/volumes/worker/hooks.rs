@@ -51,10 +51,10 @@ impl Worker {
             }
             match control.exit_code().await.map_err(|error| failed(&error))? {
                 0 => Ok(()),
-                code => Err(failed(
-                    &format!("exit code {code}: {}", String::from_utf8_lossy(&said).trim())
-                        .trim_end_matches([':', ' ']),
-                )),
+                code => {
+                    let problem = format!("exit code {code}: {}", String::from_utf8_lossy(&said).trim());
+                    Err(failed(&problem.trim_end_matches([':', ' '])))
+                }
             }
         };
         tokio::time::timeout(HOOK_TIMEOUT, running)

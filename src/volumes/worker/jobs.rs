@@ -1,4 +1,7 @@
 //! The orders that this node works on or expects. All of it is soft state: what the leader no longer asks for ends.
+//!
+//! An *order* is one step of a transfer of volumes, and its *epoch* rises with each attempt. The leader repeats an order to ask
+//! for its result, which also renews its lease. A *live copy* runs before the service stops, and the final copy sends the rest.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +16,10 @@ use super::archives::StoreAccess;
 use crate::{ProgressMeter, Result, SentFiles};
 
 /// Interval at which the entries age.
-pub(super) const TICK: Duration = Duration::from_secs(10);
+pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(10);
 /// Work ends after so many ticks without a question of the leader. An election takes far less.
 const LEASE_TICKS: u32 = 6;
-/// The listing of a live copy waits for the last one for so many ticks.
+/// The record of what a live copy has sent waits for the final copy for so many ticks.
 const LISTING_TICKS: u32 = 90;
 /// How long an order waits for its result before the node reports its progress.
 const ANSWER_DELAY: Duration = Duration::from_millis(500);
@@ -28,7 +31,7 @@ pub(super) struct Jobs {
     expected: Vec<(VolumeOrder, u32)>,
     /// What live copies have sent, by epoch and name of the volume, with the ages in ticks.
     sent: BTreeMap<(u64, String), (SentFiles, u32)>,
-    /// The last copy that another node has sent for each volume, with its epoch. It ends when its sender here is dropped.
+    /// The last copy that another node has sent for each volume, with its epoch. Dropping the channel cancels it.
     incoming: BTreeMap<String, (u64, watch::Sender<()>)>,
 }
 
@@ -48,7 +51,7 @@ impl Drop for RunningOrder {
 }
 
 /// Whether two orders mean the same work. The task for hooks, or the list of images, may change meanwhile, and a node of an
-/// earlier version drops the stamps.
+/// earlier version drops fields of the volumes.
 fn is_same(one: &VolumeOrder, other: &VolumeOrder) -> bool {
     use mesita_api::volume_orders::Step::{Send, Snapshot};
 
@@ -92,8 +95,8 @@ impl Jobs {
         self.sent.remove(&(epoch, volume.to_owned())).map(|(sent, _)| sent)
     }
 
-    /// Notes a copy that arrives, and ends the one before, whose sender may have lost power. The receiver closes when this one
-    /// must end.
+    /// Notes a copy that arrives, and cancels the one before, whose node may have lost power. The returned channel closes when
+    /// this copy is cancelled.
     pub(super) fn begin_incoming(&mut self, epoch: u64, volume: &str) -> Result<watch::Receiver<()>> {
         if self.incoming.get(volume).is_some_and(|(later, _)| *later > epoch) {
             return Err(TransferError::passing(format!("a later copy of {volume} has begun")));
@@ -129,13 +132,17 @@ impl Worker {
     pub(super) async fn answer_order(&self, order: VolumeOrder, access: StoreAccess) -> OrderState {
         let (mut outcome, meter) = self.join_job(&order, access);
         let ended = tokio::time::timeout(ANSWER_DELAY, outcome.wait_for(Option::is_some)).await;
-        let Ok(ended) = ended.map(|ended| ended.ok().and_then(|outcome| outcome.clone())) else {
-            return OrderState::Working(meter.read());
+        let ended = match ended.map(|ended| ended.map(|state| state.clone())) {
+            Ok(Ok(state)) => state,
+            // The task was dropped before it had a result.
+            Ok(Err(_)) => None,
+            Err(_timeout) => return OrderState::Working(meter.read()),
         };
         self.jobs().running.retain(|job| !job.outcome.same_channel(&outcome));
         ended.unwrap_or_else(|| OrderState::Failed(TransferError::passing("the work was given up")))
     }
 
+    /// Renews the lease of an order, or starts its work. Returns the channel of its result, and its progress.
     fn join_job(
         &self,
         order: &VolumeOrder,
@@ -146,9 +153,12 @@ impl Worker {
             job.idle_ticks = 0;
             return (job.outcome.clone(), job.meter.clone());
         }
-        let ((report, outcome), meter, mut task) =
-            (watch::channel(None), ProgressMeter::default(), JoinSet::new());
-        let (worker, own_order, own_meter) = (self.clone(), order.clone(), meter.clone());
+        let (report, outcome) = watch::channel(None);
+        let meter = ProgressMeter::default();
+        let mut task = JoinSet::new();
+        let worker = self.clone();
+        let own_order = order.clone();
+        let own_meter = meter.clone();
         task.spawn(async move {
             let outcome = Box::pin(worker.carry_out(&own_order, access, &own_meter)).await;
             report.send_replace(Some(outcome.unwrap_or_else(OrderState::Failed)));

@@ -1,4 +1,6 @@
-//! Leads a master to the workers of all nodes.
+//! The master's side: sends the leader's requests to the volume workers of all nodes, including its own.
+//!
+//! An *order* is one step of a move, a backup or a restore. Its worker answers with the progress or the result.
 
 use std::time::Duration;
 
@@ -22,6 +24,8 @@ use crate::{Result, link};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Worker {
+    /// `login` is for an S3 store, and `keys` are for an encrypted archive. If the order makes its node connect to a second one,
+    /// this first tells that node to accept the connection.
     async fn send_order(
         &self,
         order: VolumeOrder,
@@ -97,12 +101,14 @@ impl NodeWorkers for Worker {
     ) -> std::result::Result<(String, RequestCounts), ApiError> {
         let counts: Option<RequestCounts> =
             self.ask(agent_id, Request::IngressRequests).await.map_err(unavailable)?;
+        // A node that accepts no connections has no id here. If it has answered, it is this one, so the empty name is unique.
         let node = self.0.node.node_of(agent_id).map(|node| node.id.to_string()).unwrap_or_default();
         Ok((node, counts.ok_or_else(|| ApiError::Unavailable("the ingress does not answer".to_owned()))?))
     }
 
     async fn keep_archive(&self, archive: ArchiveId) -> std::result::Result<(), ApiError> {
         match self.0.cluster.get().and_then(|cluster| cluster.archives.as_deref()) {
+            // Opening an archive fetches it to this node.
             Some(archives) => archives.open(archive, &|_| {}).await.map(drop),
             None => Ok(()),
         }

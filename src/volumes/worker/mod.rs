@@ -1,9 +1,11 @@
-//! Works on the volumes of this node for the leader, and leads a master to the workers of other nodes.
+//! Works on the volumes of this node for the leader. On a master, it also sends the leader's requests to other nodes.
 //!
 //! 1. The leader passes an order to `master`, which first tells the other node of a copy to expect it.
 //! 2. `connections` takes the order on the node of its agent, and `jobs` runs it in the background.
 //! 3. `steps` does the work with the rest of this crate, on the directories that `places` finds. `copies` keeps what a step replaces.
 //! 4. On the other node, `connections` accepts data only for an order that a master has announced.
+//!
+//! An *order* is one step of a move, a backup or a restore. The leader repeats it until it has a result.
 
 mod archives;
 mod connections;
@@ -93,9 +95,10 @@ impl Worker {
     /// Lets the worker reach other nodes, and ends its work with the node.
     pub fn start(&self, jobs: &mut BackgroundJobs, cluster: ClusterAccess) {
         self.0.cluster.get_or_init(|| cluster);
-        let (worker, mut shutdown) = (self.clone(), jobs.shutdown());
+        let worker = self.clone();
+        let mut shutdown = jobs.shutdown();
         jobs.spawn("volume worker", async move {
-            while tokio::time::timeout(jobs::TICK, shutdown.requested()).await.is_err() {
+            while tokio::time::timeout(jobs::TICK_INTERVAL, shutdown.requested()).await.is_err() {
                 worker.jobs().tick();
             }
             *worker.jobs() = Jobs::default();

@@ -1,4 +1,7 @@
 //! Where the volumes, snapshots and backups of an agent are on this machine.
+//!
+//! A [`Place`] is a data directory with a private workspace beside it. The *mounted* copy of a volume is the one that tasks get.
+//! Older copies are *set aside* under other names. A copy's *stamp* is its id in the metadata of its workspace.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +14,7 @@ use mesita_base::id::Role;
 use mesita_os::files::{passable_directory, private_directory};
 
 use super::Worker;
-use crate::{Place, Result, failed};
+use crate::{IfMissing, Place, Result, failed};
 
 /// Directories in the work directory of an agent.
 const TRANSFERS: &str = "transfers";
@@ -19,7 +22,8 @@ const BACKUPS: &str = "backups";
 /// The directory of the persistent volumes, which may be a disk of its own. Their workspaces and old copies are there, too.
 const VOLUMES: &str = "volumes";
 
-pub(super) fn checked(name: &str) -> Result<&str> {
+/// Refuses a name that could lead out of its directory.
+pub(super) fn checked_name(name: &str) -> Result<&str> {
     if is_file_name(name) {
         Ok(name)
     } else {
@@ -45,11 +49,17 @@ impl Worker {
         self.directory(agent_id, TRANSFERS)
     }
 
-    /// The place of the mounted copy of a volume. `None` if the engine has no such volume, unless it `creates` one.
-    pub(super) async fn place(&self, work: &Path, volume: &Volume, creates: bool) -> Result<Option<Place>> {
-        let name = checked(&volume.name)?;
+    /// The place of the mounted copy of a volume. `None` if the engine has no such volume.
+    pub(super) async fn place(
+        &self,
+        work: &Path,
+        volume: &Volume,
+        if_missing: IfMissing,
+    ) -> Result<Option<Place>> {
+        let name = checked_name(&volume.name)?;
+        // Only a persistent volume of Mesos has a role. All others belong to the Docker engine.
         let Some(role) = &volume.role else {
-            return Ok(self.engine_directory(volume, creates).await?.map(engine_place));
+            return Ok(self.engine_directory(volume, if_missing).await?.map(engine_place));
         };
         let data = work.join(volume_directory(&Role::new(role), name));
         let of_role = data.parent().unwrap_or(work);
@@ -58,8 +68,13 @@ impl Worker {
     }
 
     /// The place of a volume that must exist, or must be created.
-    pub async fn needed_place(&self, agent_id: &str, volume: &Volume, creates: bool) -> Result<Place> {
-        self.place(&self.work_directory(agent_id)?, volume, creates)
+    pub async fn needed_place(
+        &self,
+        agent_id: &str,
+        volume: &Volume,
+        if_missing: IfMissing,
+    ) -> Result<Place> {
+        self.place(&self.work_directory(agent_id)?, volume, if_missing)
             .await?
             .ok_or_else(|| missing(&volume.name))
     }
@@ -71,7 +86,7 @@ impl Worker {
 
     /// The place of the snapshot from which the archive of a backup is written.
     pub(super) fn snapshot(&self, agent_id: &str, volume: &Volume) -> Result<Place> {
-        let workspace = self.spool(agent_id)?.join("snapshots").join(checked(&volume.name)?);
+        let workspace = self.spool(agent_id)?.join("snapshots").join(checked_name(&volume.name)?);
         Ok(Place { data: workspace.join("data"), workspace })
     }
 
@@ -81,7 +96,7 @@ impl Worker {
             BackupStore::Node { directory: Some(directory), .. } => Path::new(directory).to_owned(),
             _ => self.directory(agent_id, BACKUPS)?,
         };
-        Ok(directory.join(checked(&file.name)?))
+        Ok(directory.join(checked_name(&file.name)?))
     }
 }
 
@@ -122,11 +137,19 @@ pub(super) fn stamped_volumes(
         // Only the metadata tells the role, and with it the directory of the data.
         places.push(Place { data: workspace.clone(), workspace });
     }
-    let found = places.iter().filter_map(|place| {
-        // If the cluster expects this copy, the survey of its claim reports the error.
-        place.metadata().inspect_err(|error| tracing::debug!(%error, "a volume is not surveyed")).ok()?
-    });
-    Ok(found.map(|copy| (copy.volume, copy.role)).collect())
+    let mut volumes = BTreeMap::new();
+    for place in places {
+        match place.metadata() {
+            Ok(Some(copy)) => {
+                volumes.insert(copy.volume, copy.role);
+            }
+            // The cluster has never used this volume.
+            Ok(None) => {}
+            // If the cluster expects this copy, it asks for it by name, and gets the error then.
+            Err(error) => tracing::debug!(%error, "a volume is not surveyed"),
+        }
+    }
+    Ok(volumes)
 }
 
 /// The paths in a directory that may not exist.

@@ -1,4 +1,6 @@
 //! The form in which an order travels with its [`LoadSettings`]. A node of 0.2.0 reads it as the order alone.
+//!
+//! An *order* is one step of a transfer of volumes. The settings say how a database dump is loaded in a restore or a verification.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

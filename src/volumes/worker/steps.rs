@@ -1,4 +1,8 @@
 //! Carries out the steps of orders. Each can be repeated, also after a crash in its middle.
+//!
+//! An *order* is the leader's request for one [`Step`] of a move, a backup or a restore. Its *epoch* is a fencing token, which
+//! rises with each attempt. A move sends a *live* copy while the service runs, and a *final* one after it has stopped. A backup
+//! copies in the same way to a local *snapshot*. A *survey* is an inventory of the copies of volumes on this machine.
 
 use mesita_agent::core::copies;
 use mesita_api::interfaces::sessions::SessionTask;
@@ -10,7 +14,12 @@ use super::Worker;
 use super::archives::StoreAccess;
 use super::connections::Request;
 use super::places::identity;
-use crate::{Place, ProgressMeter, Result, Staging, blocking, copy_final, copy_live, link, measure};
+use super::users::AllowedUsers;
+use crate::error::with_cleanup;
+use crate::{
+    IfMissing, Place, ProgressMeter, Result, Staging, UnknownFiles, blocking, copy_final, copy_live, link,
+    measure,
+};
 
 pub(super) fn sum(one: DataSize, other: DataSize) -> DataSize {
     DataSize {
@@ -22,14 +31,17 @@ pub(super) fn sum(one: DataSize, other: DataSize) -> DataSize {
 }
 
 impl Worker {
+    /// Cancels the work that an order supersedes, and then does its step.
     pub(super) async fn carry_out(
         &self,
         order: &VolumeOrder,
         access: StoreAccess,
         meter: &ProgressMeter,
     ) -> Result<OrderState> {
-        let (epoch, mut size) = (order.epoch, DataSize::default());
+        let epoch = order.epoch;
+        let mut size = DataSize::default();
         match order.step {
+            // These change no volume, so earlier work goes on.
             Step::Measure | Step::Delete(_) => {}
             Step::Discard => self.jobs().end_transfer(epoch, &order.volumes),
             _ => self.jobs().end_before(epoch, &order.volumes),
@@ -66,17 +78,15 @@ impl Worker {
                 let from = self.open_archive(order, file, &access, meter).await?;
                 size = Box::pin(self.verify(order, from, command.as_deref(), &access.load, meter)).await?;
             }
-            Step::Discard => {
-                #[cfg(feature = "docker")]
-                self.release_containers(order).await?;
-                self.for_each_volume(order, meter).await?;
-                self.discard_uploads(order).await?;
-            }
+            Step::Discard => self.discard(order).await?,
             #[cfg(not(feature = "docker"))]
             Step::PausedSnapshot | Step::Dump(_) | Step::Verify { .. } => {
                 return Err(TransferError::lasting("this needs a node with the feature `docker`"));
             }
-            _ => size = self.for_each_volume(order, meter).await?,
+            Step::Measure | Step::CheckUsers | Step::Send { .. } | Step::Snapshot { hooks: None, .. } => {
+                size = self.for_each_volume(order, meter).await?
+            }
+            Step::RemoveCopy => self.remove_copies(order).await?,
         }
         Ok(OrderState::Done(size))
     }
@@ -84,22 +94,25 @@ impl Worker {
     /// Checks that only tasks use the volumes of an order, so that the services do not stop in vain.
     pub(super) async fn check_all_unused(&self, order: &VolumeOrder) -> Result<()> {
         for volume in &order.volumes {
-            self.check_unused(&order.agent_id, volume, &volume.name, true).await?;
+            self.check_unused(&order.agent_id, volume, &volume.name, AllowedUsers::OwnTasks).await?;
         }
         Ok(())
     }
 
     /// Mounts the new copies of an order. All checks come first, so that the volumes change together.
     async fn mount_all(&self, order: &VolumeOrder) -> Result<()> {
-        let (epoch, mut places) = (order.epoch, Vec::new());
-        for volume in &order.volumes {
-            self.check_unused(&order.agent_id, volume, &volume.name, false).await?;
-            places.push(self.needed_place(&order.agent_id, volume, order.step == Step::Activate).await?);
-        }
+        // `Install` mounts what a restore has unpacked. `Activate` mounts an old copy, whose volume may be gone.
         let is_install = order.step == Step::Install;
+        let if_missing = if is_install { IfMissing::Leave } else { IfMissing::Create };
+        let epoch = order.epoch;
+        let mut places = Vec::new();
+        for volume in &order.volumes {
+            self.check_unused(&order.agent_id, volume, &volume.name, AllowedUsers::None).await?;
+            places.push(self.needed_place(&order.agent_id, volume, if_missing).await?);
+        }
         for (volume, place) in order.volumes.iter().zip(places) {
             self.with_copies(&order.agent_id, volume, move |store, volume| {
-                let mut staging = place.claim(epoch)?;
+                let mut staging = place.lock_for(epoch)?;
                 if is_install {
                     store.install(&mut staging, epoch)
                 } else {
@@ -111,6 +124,7 @@ impl Worker {
         Ok(())
     }
 
+    /// Does a step that reads the volumes (measure, check, send or snapshot), and adds up their sizes.
     pub(super) async fn for_each_volume(
         &self,
         order: &VolumeOrder,
@@ -130,15 +144,14 @@ impl Worker {
         volume: &Volume,
         meter: ProgressMeter,
     ) -> Result<DataSize> {
-        let (epoch, agent_id) = (order.epoch, order.agent_id.as_str());
-        if matches!(order.step, Step::Discard | Step::RemoveCopy) {
-            return self.remove(order, volume).await.map(|()| DataSize::default());
-        }
+        let epoch = order.epoch;
+        let agent_id = order.agent_id.as_str();
         let find_source = || self.with_copies(agent_id, volume, |store, _| store.source());
         let (place, name) = find_source().await?;
         let size = match &order.step {
             Step::Send { to, is_final, .. } => {
-                self.check_unused(agent_id, volume, &name, !is_final).await?;
+                let allowed = if *is_final { AllowedUsers::None } else { AllowedUsers::OwnTasks };
+                self.check_unused(agent_id, volume, &name, allowed).await?;
                 let connection =
                     self.connect(to, &Request::Volume(order.clone(), index, identity(&place.data))).await?;
                 self.copy(order, volume, place, connection, *is_final, meter).await?
@@ -146,23 +159,27 @@ impl Worker {
             Step::Snapshot { .. } | Step::PausedSnapshot => {
                 let is_final = !matches!(order.step, Step::Snapshot { is_final: false, .. });
                 if matches!(order.step, Step::Snapshot { is_final: true, hooks: None }) {
-                    self.check_unused(agent_id, volume, &name, false).await?;
+                    self.check_unused(agent_id, volume, &name, AllowedUsers::None).await?;
                 }
-                let ((near, far), snapshot) = (link::pipe(), self.snapshot(agent_id, volume)?);
+                let (near, far) = link::pipe();
+                let snapshot = self.snapshot(agent_id, volume)?;
                 let receiving = link::run(far, move |link| {
-                    crate::receive(link, &snapshot, epoch, true, Staging::install)
+                    crate::receive(link, &snapshot, epoch, UnknownFiles::Replace, Staging::install)
                 });
                 // The sender learns the error of the receiver.
-                tokio::join!(self.copy(order, volume, place, near, is_final, meter), receiving).0?
+                let (sent, _received) =
+                    tokio::join!(self.copy(order, volume, place, near, is_final, meter), receiving);
+                sent?
             }
             Step::CheckUsers => {
                 for name in [&volume.name, &name] {
-                    self.check_unused(agent_id, volume, name, true).await?;
+                    self.check_unused(agent_id, volume, name, AllowedUsers::OwnTasks).await?;
                 }
                 DataSize::default()
             }
             _ => blocking(move || measure(&place.data, &meter)).await?,
         };
+        // A survey may have renamed an old copy while it was read.
         if volume.is_old_copy && find_source().await?.1 != name {
             return Err(TransferError::lasting(format!(
                 "the copy of {name} was set aside meanwhile; try again"
@@ -171,6 +188,7 @@ impl Worker {
         Ok(size)
     }
 
+    /// Sends one volume. A live copy leaves a record of what it has sent, so that the final one reads only what has changed.
     async fn copy(
         &self,
         order: &VolumeOrder,
@@ -180,8 +198,8 @@ impl Worker {
         is_final: bool,
         meter: ProgressMeter,
     ) -> Result<DataSize> {
-        let (spool, earlier) =
-            (self.spool(&order.agent_id)?, self.jobs().take_sent(order.epoch, &volume.name));
+        let spool = self.spool(&order.agent_id)?;
+        let earlier = self.jobs().take_sent(order.epoch, &volume.name);
         if is_final {
             return link::run(connection, move |link| copy_final(link, &place.data, &spool, earlier, &meter))
                 .await;
@@ -204,7 +222,10 @@ impl Worker {
         task: SessionTask,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        let (worker, order, hooks, meter) = (self.clone(), order.clone(), hooks.clone(), meter.clone());
+        let worker = self.clone();
+        let order = order.clone();
+        let hooks = hooks.clone();
+        let meter = meter.clone();
         let work = tokio::spawn(async move {
             let copied = match worker.run_hook(task.clone(), &hooks.before, &meter).await {
                 Ok(()) => worker.for_each_volume(&order, &meter).await,
@@ -214,30 +235,55 @@ impl Worker {
                 Some(command) => worker.run_hook(task, command, &meter).await,
                 None => Ok(()),
             };
-            copied.and_then(|size| undone.map(|()| size))
+            with_cleanup(copied, undone)
         });
         work.await.unwrap_or_else(|error| Err(TransferError::passing(error.to_string())))
     }
 
-    /// Removes an old copy, or what an attempt has left.
-    async fn remove(&self, order: &VolumeOrder, volume: &Volume) -> Result<()> {
-        let (epoch, is_copy) = (order.epoch, order.step == Step::RemoveCopy);
-        let snapshot = self.snapshot(&order.agent_id, volume)?;
-        blocking(move || snapshot.discard_with_data(epoch)).await?;
-        let place = match self.place(&self.work_directory(&order.agent_id)?, volume, false).await {
-            // No transfer can have written there.
-            Err(error) if !is_copy && error.is_lasting => None,
-            found => found?,
-        };
-        if !is_copy {
-            return blocking(move || place.map_or(Ok(()), |place| place.discard(epoch))).await;
+    /// Removes what an attempt has left: pauses, snapshots and incomplete copies.
+    async fn discard(&self, order: &VolumeOrder) -> Result<()> {
+        #[cfg(feature = "docker")]
+        self.release_containers(order).await?;
+        let epoch = order.epoch;
+        let work_dir = self.work_directory(&order.agent_id)?;
+        for volume in &order.volumes {
+            self.discard_snapshot(order, volume).await?;
+            let place = match self.place(&work_dir, volume, IfMissing::Leave).await {
+                // The node cannot reach this volume, so no transfer has written there.
+                Err(error) if error.is_lasting => None,
+                found => found?,
+            };
+            if let Some(place) = place {
+                blocking(move || place.discard(epoch)).await?;
+            }
         }
-        self.with_copies(&order.agent_id, volume, move |store, volume| {
-            // A late order is refused here, if the volume has moved back meanwhile.
-            let _claim = place.map(|place| place.claim(epoch)).transpose()?;
-            copies::remove(store, volume)
-        })
-        .await
+        self.discard_uploads(order).await
+    }
+
+    /// Destroys the old copies that an order names.
+    async fn remove_copies(&self, order: &VolumeOrder) -> Result<()> {
+        let epoch = order.epoch;
+        let work_dir = self.work_directory(&order.agent_id)?;
+        for volume in &order.volumes {
+            self.discard_snapshot(order, volume).await?;
+            let place = self.place(&work_dir, volume, IfMissing::Leave).await?;
+            self.with_copies(&order.agent_id, volume, move |store, volume| {
+                // A late order is refused here, if the volume has moved back meanwhile.
+                let _lock = match place {
+                    Some(place) => Some(place.lock_for(epoch)?),
+                    None => None,
+                };
+                copies::remove(store, volume)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn discard_snapshot(&self, order: &VolumeOrder, volume: &Volume) -> Result<()> {
+        let snapshot = self.snapshot(&order.agent_id, volume)?;
+        let epoch = order.epoch;
+        blocking(move || snapshot.discard_with_data(epoch)).await
     }
 
     async fn get_images(&self, images: &[String], meter: &ProgressMeter) -> Result<()> {
@@ -249,6 +295,7 @@ impl Worker {
                 .get_image(image, self.0.cluster.get().and_then(|cluster| cluster.archives.as_deref()))
                 .await?;
         }
+        #[cfg(not(feature = "docker"))]
         let _ = images;
         Ok(())
     }

@@ -2,6 +2,9 @@
 //!
 //! Each backup moves its snapshots into a directory of its epoch before it talks to its store. So the next transfer of the
 //! volume can begin while a slow store still takes this one.
+//!
+//! A *snapshot* is a consistent local copy of a volume. The *epoch* is the number of a backup's attempt, and comes with each
+//! *order* of the leader.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +13,7 @@ use mesita_api::volume_orders::{TransferError, VolumeOrder};
 use mesita_os::files::{private_directory, sync_directory};
 
 use super::Worker;
-use super::places::{checked, entries, set_aside_place};
+use super::places::{checked_name, entries, set_aside_place};
 use crate::{Place, Result, Staging, blocking, failed, remove_tree};
 
 /// Snapshots whose epoch is so much lower than that of a clean-up go with it, because a cluster that was restored to an earlier
@@ -28,7 +31,8 @@ impl Worker {
         let mut all = Vec::new();
         for volume in &order.volumes {
             let snapshot = self.snapshot(&order.agent_id, volume)?;
-            let upload = place_of(&self.uploads_directory(&order.agent_id)?, epoch, checked(&volume.name)?);
+            let upload =
+                place_of(&self.uploads_directory(&order.agent_id)?, epoch, checked_name(&volume.name)?);
             all.push((volume.name.clone(), upload.clone()));
             blocking(move || set_aside(&snapshot, &upload, epoch)).await?;
         }
@@ -45,8 +49,8 @@ impl Worker {
 
 /// Keeps a clean-up from removing a snapshot while it is read. Blocks.
 pub(super) fn lock(upload: &Place, epoch: u64) -> Result<Staging> {
-    let lock = upload.claim(epoch)?;
-    if !upload.data.exists() {
+    let lock = upload.lock_for(epoch)?;
+    if !upload.exists()? {
         return Err(gone());
     }
     Ok(lock)
@@ -61,11 +65,11 @@ fn place_of(uploads: &Path, epoch: u64, volume: &str) -> Place {
 }
 
 fn set_aside(snapshot: &Place, upload: &Place, epoch: u64) -> Result<()> {
-    if upload.data.exists() {
+    if upload.exists()? {
         return Ok(());
     }
-    let lock = snapshot.claim(epoch)?;
-    if !lock.is_installed() {
+    let lock = snapshot.lock_for(epoch)?;
+    if !lock.is_installed()? {
         return Err(gone());
     }
     let moving = || {
@@ -78,10 +82,13 @@ fn set_aside(snapshot: &Place, upload: &Place, epoch: u64) -> Result<()> {
 
 fn discard(uploads: &Path, epoch: u64) -> Result<()> {
     for directory in entries(uploads)? {
-        let own: Option<u64> = directory.file_name().and_then(|name| name.to_str()?.parse().ok());
-        let Some(own) = own.filter(|own| *own == epoch || epoch.saturating_sub(*own) > MAX_AGE_MILLIS) else {
+        // A directory with another name is not of a backup.
+        let Some(own) = directory.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok()) else {
             continue;
         };
+        if own != epoch && epoch.saturating_sub(own) <= MAX_AGE_MILLIS {
+            continue;
+        }
         for volume in entries(&directory)? {
             set_aside_place(&volume).discard_with_data(own)?;
         }
@@ -95,8 +102,8 @@ mod tests {
     use super::*;
 
     fn take_snapshot(snapshot: &Place, epoch: u64, rows: &str) {
-        let mut staging = snapshot.claim(epoch).unwrap();
-        fs::write(staging.open(true, true).unwrap().join("rows"), rows).unwrap();
+        let mut staging = snapshot.lock_for(epoch).unwrap();
+        fs::write(staging.open_empty(crate::UnknownFiles::Replace).unwrap().join("rows"), rows).unwrap();
         staging.seal().unwrap();
         staging.install().unwrap();
     }

@@ -1,30 +1,42 @@
-//! Finds the containers and tasks that use a volume, and is the way to the Docker engine.
+//! Finds the containers and tasks that use a volume, so that no transfer replaces files under a running program.
+//! It also has the worker's requests about volumes of the Docker engine, with their forms for a build without Docker.
 
 use std::path::{Path, PathBuf};
 
+use mesita_agent::core::copies::VolumeKind;
 use mesita_api::transfers::Volume;
 use mesita_api::v1::agent::{Call, call};
 use mesita_api::volume_orders::TransferError;
 
 use super::Worker;
-use crate::Result;
+use crate::{IfMissing, Result};
 
 /// The name of a running container, and the id of the agent that has started it.
 type Container = (String, Option<String>);
 
+/// Who may still use a volume.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AllowedUsers {
+    /// The services must have stopped.
+    None,
+    /// Tasks of this node's agents, which the cluster can stop later. It cannot stop other containers.
+    OwnTasks,
+}
+
 impl Worker {
-    /// Checks that nothing runs with the copy `name` of an agent's volume. The leader cannot tell: it knows nothing of a task
-    /// that it has given up, until the agent registers again. With `allows_tasks`, only containers count that no agent of this
-    /// node has started, because the cluster cannot end them.
+    /// Checks that only `allowed` users have the copy `name` of an agent's volume. The leader cannot tell: it knows nothing of a
+    /// task that it has given up, until the agent registers again.
     pub(super) async fn check_unused(
         &self,
         agent_id: &str,
         volume: &Volume,
         name: &str,
-        allows_tasks: bool,
+        allowed: AllowedUsers,
     ) -> Result<()> {
-        if volume.role.is_some() {
-            if !allows_tasks && self.has_task_with(&self.work_directory(agent_id)?, name).await? {
+        if VolumeKind::of_role(volume.role.as_deref()) == VolumeKind::Persistent {
+            if allowed == AllowedUsers::None
+                && self.has_task_with(&self.work_directory(agent_id)?, name).await?
+            {
                 return Err(TransferError::passing(format!("a task still uses {name}")));
             }
             return Ok(());
@@ -35,7 +47,7 @@ impl Worker {
             (Some((container, _)), _) => Err(TransferError::lasting(format!(
                 "the container {container} uses {name}, and is no task of this cluster; stop it first"
             ))),
-            (None, Some((container, _))) if !allows_tasks => {
+            (None, Some((container, _))) if allowed == AllowedUsers::None => {
                 Err(TransferError::passing(format!("the container {container} still uses {name}")))
             }
             _ => Ok(()),
@@ -52,6 +64,7 @@ impl Worker {
             let call = Call { r#type: Some(call::Type::GetState.into()), ..Call::default() };
             let answer =
                 agent.read_state(call).await.map_err(|error| TransferError::passing(error.to_string()))?;
+            // An agent of this process always fills the part that was asked for.
             let state = answer.get_state.unwrap_or_default();
             let of_tasks =
                 state.get_tasks.iter().flat_map(|all| &all.launched_tasks).flat_map(|task| &task.resources);
@@ -70,11 +83,15 @@ impl Worker {
 
 #[cfg(feature = "docker")]
 impl Worker {
-    /// The directory of a volume. `None` if the engine has no such volume, unless it `creates` one.
-    pub(super) async fn engine_directory(&self, volume: &Volume, creates: bool) -> Result<Option<PathBuf>> {
-        match creates {
-            true => self.0.engine.create(&volume.name, &volume.labels).await.map(Some),
-            false => self.0.engine.find(&volume.name).await,
+    /// The directory of a volume. `None` if the engine has no such volume.
+    pub(super) async fn engine_directory(
+        &self,
+        volume: &Volume,
+        if_missing: IfMissing,
+    ) -> Result<Option<PathBuf>> {
+        match if_missing {
+            IfMissing::Create => self.0.engine.create(&volume.name, &volume.labels).await.map(Some),
+            IfMissing::Leave => self.0.engine.find(&volume.name).await,
         }
     }
 
@@ -94,7 +111,7 @@ impl Worker {
 
 #[cfg(not(feature = "docker"))]
 impl Worker {
-    pub(super) async fn engine_directory(&self, volume: &Volume, _creates: bool) -> Result<Option<PathBuf>> {
+    pub(super) async fn engine_directory(&self, volume: &Volume, _: IfMissing) -> Result<Option<PathBuf>> {
         Err(TransferError::lasting(format!(
             "a node without the feature `docker` cannot reach {}",
             volume.name

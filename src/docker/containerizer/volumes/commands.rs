@@ -13,7 +13,7 @@ use futures_util::{Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncWriteExt as _, BufReader};
 use tokio::sync::mpsc;
 
-use crate::containerizer::hooks::keep_end;
+use crate::containerizer::hooks::{keep_end, output_suffix};
 
 /// Pause between two attempts of a check.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,6 +24,13 @@ const WITH_PIPEFAIL: &str = r#"for shell in /bin/sh bash; do
     if "$shell" -o pipefail -c : 2>/dev/null; then exec "$shell" -o pipefail -c "$0"; fi
 done
 exec /bin/sh -c "$0""#;
+
+/// How a command has ended.
+pub(super) enum CommandOutcome {
+    Succeeded,
+    /// The text continues "has failed with", as in "exit code 1: no such table".
+    Failed(String),
+}
 
 /// The data that a command reads or writes.
 #[derive(Default)]
@@ -40,13 +47,13 @@ pub(super) fn shell_with_pipefail(command: &str) -> Vec<String> {
     ["/bin/sh", "-c", WITH_PIPEFAIL, command].map(str::to_owned).into()
 }
 
-/// Runs a command in a container. Returns its exit code and its output if it fails.
+/// Runs a command in the container `name`, and waits for its end. An error is one of the connection to the engine.
 pub(super) async fn run(
     client: &Docker,
     name: &str,
     words: Vec<String>,
     streams: Streams,
-) -> Result<Option<String>, Error> {
+) -> Result<CommandOutcome, Error> {
     let config = ExecConfig {
         cmd: Some(words),
         attach_stdin: Some(streams.stdin.is_some()),
@@ -56,13 +63,14 @@ pub(super) async fn run(
     };
     let id = client.create_exec(name, config).await?.id;
     let StartExecResults::Attached { output, mut input } = client.start_exec(&id, None).await? else {
-        return Ok(Some("no connection to its output".to_owned()));
+        return Ok(CommandOutcome::Failed("no connection to its output".to_owned()));
     };
     let writing = Box::pin(async {
         let Some(file) = streams.stdin else { return Ok(()) };
         tokio::io::copy_buf(&mut BufReader::with_capacity(INPUT_BUFFER_BYTES, file), &mut input).await?;
         input.shutdown().await
     });
+    // The input is written while the output is read. Either may end first.
     let (written, said) = match select(writing, Box::pin(last_output(output, streams.stdout))).await {
         Either::Left((Ok(()), reading)) => (Ok(()), reading.await),
         // Either the command has ended and says why, or it would wait for the rest of its input for ever.
@@ -80,15 +88,17 @@ pub(super) async fn run(
         let state = client.inspect_exec(&id).await?;
         match state.exit_code.filter(|_| state.running != Some(true)) {
             Some(0) => {
-                return Ok(written.err().map(|error| format!("a part of its input unread ({error}){said}")));
+                let Err(error) = written else { return Ok(CommandOutcome::Succeeded) };
+                return Ok(CommandOutcome::Failed(format!("a part of its input unread ({error}){said}")));
             }
-            Some(code) => return Ok(Some(format!("exit code {code}{said}"))),
+            Some(code) => return Ok(CommandOutcome::Failed(format!("exit code {code}{said}"))),
             None => tokio::time::sleep(CHECK_INTERVAL).await,
         }
     }
 }
 
-/// The end of an output after a colon, or nothing. What goes to `stdout` is no part of that.
+/// Reads an output to its end, and returns its last words as `": words"` for an error message.
+/// With a `stdout`, the standard output goes there, and only the standard error counts.
 pub(super) async fn last_output(
     mut output: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
     stdout: Option<mpsc::Sender<Bytes>>,
@@ -105,8 +115,7 @@ pub(super) async fn last_output(
             (Err(error), Some(_)) => return Err(error),
         }
     }
-    let words = String::from_utf8_lossy(&said).split_whitespace().collect::<Vec<_>>().join(" ");
-    Ok(if words.is_empty() { words } else { format!(": {words}") })
+    Ok(output_suffix(&said))
 }
 
 #[cfg(test)]

@@ -1,10 +1,14 @@
 //! Finds the files of the engine's volumes on this machine, so that a node can copy them.
+//!
+//! A *lasting* error stays until a user acts, and a *passing* one is worth another attempt. After a lasting error of
+//! [`EngineVolumes::find`], the node leaves a volume to the engine, and starts tasks on it without a check of its copy.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Weak};
 
-use bollard::models::{Volume, VolumeCreateRequest};
+use bollard::models::{ContainerState, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListVolumesOptionsBuilder};
 use mesita_api::docker::is_name;
 use mesita_api::interfaces::archives::ArchiveSource;
@@ -21,7 +25,7 @@ use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_i
 #[derive(Debug, Default)]
 pub struct EngineVolumes {
     engine: Engine,
-    /// Those of the node's agents. They know what its operator allows, and where images and files come from.
+    /// The containerizers of the node's agents. They know what its operator allows, and where images and files come from.
     pub(super) containerizers: Mutex<Vec<Weak<Shared>>>,
 }
 
@@ -88,7 +92,16 @@ impl EngineVolumes {
         let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
         let listed =
             self.client().await?.list_volumes(Some(options)).await.map_err(|error| no_answer(&error))?;
-        Ok(listed.volumes.into_iter().flatten().filter_map(|volume| directory_of(volume).ok()).collect())
+        let mut directories = Vec::new();
+        for volume in listed.volumes.into_iter().flatten() {
+            match directory_of(volume) {
+                Ok(directory) => directories.push(directory),
+                // The node never keeps a copy in such a volume.
+                Err(error) if error.is_lasting => {}
+                Err(error) => tracing::warn!(%error, "a volume is missing from the list of copies"),
+            }
+        }
+        Ok(directories)
     }
 
     /// The names of the running containers with a volume, each with the id of the agent that has started it.
@@ -110,21 +123,35 @@ impl EngineVolumes {
         Ok(described.collect())
     }
 
-    /// Pauses a container, or lets it go on. Returns whether it was paused before. One that has ended is no error.
+    /// Pauses a container. One that has ended or is paused is no error.
     ///
     /// # Errors
     /// The engine refuses, or does not answer.
-    pub async fn set_paused(&self, container: &str, pauses: bool) -> Result<bool, TransferError> {
-        let client = self.client().await?;
-        let found = if_present(client.read_container(container).await).map_err(TransferError::passing)?;
-        let state = found.and_then(|found| found.state).unwrap_or_default();
-        let was_paused = state.paused == Some(true);
-        let changed = match (was_paused, pauses) {
-            (false, true) if state.running == Some(true) => client.pause_container(container).await,
-            (true, false) => client.unpause_container(container).await,
-            _ => Ok(()),
-        };
-        changed.map(|()| was_paused).map_err(|error| no_answer(&error))
+    pub async fn pause(&self, container: &str) -> Result<(), TransferError> {
+        let state = self.state_of(container).await?;
+        if state.running == Some(true) && state.paused != Some(true) {
+            self.client().await?.pause_container(container).await.map_err(|error| no_answer(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Lets a container go on. Returns whether it was paused.
+    ///
+    /// # Errors
+    /// The engine refuses, or does not answer.
+    pub async fn unpause(&self, container: &str) -> Result<bool, TransferError> {
+        if self.state_of(container).await?.paused != Some(true) {
+            return Ok(false);
+        }
+        self.client().await?.unpause_container(container).await.map_err(|error| no_answer(&error))?;
+        Ok(true)
+    }
+
+    /// A container that is gone neither runs nor is paused.
+    async fn state_of(&self, container: &str) -> Result<ContainerState, TransferError> {
+        let found = if_present(self.client().await?.read_container(container).await)
+            .map_err(TransferError::passing)?;
+        Ok(found.and_then(|found| found.state).unwrap_or_default())
     }
 
     /// Removes a volume, and the stopped containers that ended tasks have left with it.
@@ -157,7 +184,7 @@ impl EngineVolumes {
             return Ok(());
         }
         let pulled = pull_for(client, name, None, &RegistryLogins::of_user(), |_| {}).await;
-        pulled.map_err(|error| TransferError::lasting(format!("{error}. {}", error.remedy)))
+        pulled.map_err(|error| TransferError::lasting(error.with_remedy()))
     }
 }
 
@@ -170,10 +197,32 @@ fn directory_of(volume: Volume) -> Result<PathBuf, TransferError> {
     }
     let problem = match Path::new(&mountpoint).parent().map(std::fs::metadata) {
         Some(Ok(_)) => return Ok(mountpoint.into()),
-        Some(Err(error)) => error.to_string(),
+        Some(Err(error)) => match error.kind() {
+            ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied => error.to_string(),
+            // A failing disk must not switch the check of the copy off.
+            _ => return Err(TransferError::passing(format!("cannot read {mountpoint}: {error}"))),
+        },
         None => "it has no directory".to_owned(),
     };
     Err(TransferError::lasting(format!(
         "the node cannot reach {mountpoint} ({problem}); run it as root, on the machine of the engine"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_cannot_be_read_is_not_taken_for_one_of_another_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("loop", folder.path().join("loop")).unwrap();
+        let find = |name: &str| {
+            let mountpoint = folder.path().join(name).join("_data").display().to_string();
+            directory_of(Volume { driver: "local".to_owned(), mountpoint, ..Volume::default() })
+        };
+        assert!(find("").is_ok());
+        assert!(find("elsewhere").unwrap_err().is_lasting);
+        assert!(!find("loop").unwrap_err().is_lasting);
+    }
 }

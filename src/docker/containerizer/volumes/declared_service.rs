@@ -2,6 +2,8 @@
 //!
 //! A new machine has no container to copy, and the settings in a dump may have a password that no client has any more. So the
 //! leader sends the service's task, and this module takes the steps of a launch that come before the networks.
+//!
+//! A restore needs the description for the temporary container that loads a dump, such as the output of `pg_dump`.
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError, Weak};
@@ -35,6 +37,7 @@ impl EngineVolumes {
         mut task: v1::TaskInfo,
         directory: &Path,
     ) -> Result<ContainerInspectResponse, TransferError> {
+        // The leader replaces each reference by its value, unless the cluster lacks that secret.
         if let Some(name) = secrets_of(&mut task).find_map(|secret| Some(secret.reference.take()?.name)) {
             return Err(TransferError::lasting(format!(
                 "the service needs the secret {name} to load its dump; give it to `mesita secret set {name}`"
@@ -68,6 +71,7 @@ impl EngineVolumes {
 }
 
 impl Shared {
+    /// Gets the image and the files of a task, checks it against the operator's policy, and returns its container's settings.
     async fn describe(
         self: &Arc<Self>,
         mut spec: LaunchSpec,

@@ -1,6 +1,9 @@
 //! What the directory of a dump has beside the output: its commands, and the settings and small mounts of its container.
 //!
 //! The settings serve only if the cluster has no service with the volume.
+//!
+//! A *dump* is a backup that a command such as `pg_dump` prints. To restore it, a copy of the service's container runs the
+//! `load` command, perhaps on a new machine that lacks the files which the service mounts.
 
 use std::path::Path;
 use std::{fs, io};
@@ -11,16 +14,17 @@ use mesita_api::volume_orders::TransferError;
 use serde::{Deserialize, Serialize};
 
 use super::scratch::ServiceContainer;
-use super::scratch_mounts::{inside, pack, pack_if_small, unpack};
+use super::scratch_mounts::{pack, pack_if_small, plain_entry, unpack};
 use super::scratch_settings::drop_privileges;
 use crate::containerizer::archives::FILES_DIRECTORY;
 
 const SERVICE_FILE: &str = "service.json";
 
+/// The content of [`SERVICE_FILE`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct DumpedService {
     pub(super) container: ServiceContainer,
-    /// `None` in an archive of 0.2.0.
+    /// The command that has written the dump. `None` in an archive of 0.2.0.
     pub(super) dump: Option<String>,
     pub(super) load: String,
 }
@@ -39,6 +43,7 @@ impl DumpedService {
     /// not: it may have a password, and the service cannot start without it anyway.
     pub(super) fn take_settings(&mut self, mut today: ContainerInspectResponse) -> Result<(), TransferError> {
         for mount in today.mounts.iter_mut().flatten() {
+            // A path that this node cannot see counts as missing, and an error names it if the load needs it.
             if mount.source.as_ref().is_some_and(|path| Path::new(path).exists()) {
                 continue;
             }
@@ -60,8 +65,7 @@ impl DumpedService {
     /// Adds to an error which mounts the copy has lacked.
     pub(super) fn with_missing_mounts(&self, mut error: TransferError) -> TransferError {
         let mounts = self.container.settings.mounts.iter().flatten();
-        let missing =
-            mounts.filter(|mount| mount.source.is_none() && (mount.name.is_none() || mount.rw != Some(true)));
+        let missing = mounts.filter(|mount| mount.source.is_none() && is_input(mount));
         let missing: Vec<&str> = missing.filter_map(|mount| mount.destination.as_deref()).collect();
         if !missing.is_empty() {
             let missing = missing.join(", ");
@@ -71,14 +75,18 @@ impl DumpedService {
         error
     }
 
-    /// A mount above the limit of [`pack_if_small`] is left out, unless it has files of the project.
+    /// Writes the settings, and a tar file for each input. A mount above the limit of [`pack_if_small`] is left out, unless it
+    /// has files of the project.
     pub(super) fn save(mut self, directory: &Path) -> io::Result<()> {
-        for (number, mount) in
-            self.mounts().filter(|(_, mount)| mount.name.is_none() || mount.rw != Some(true))
-        {
-            let Some(source) = mount.source.as_ref().and_then(|source| Path::new(source).canonicalize().ok())
-            else {
-                continue;
+        for (number, mount) in self.mounts().filter(|(_, mount)| is_input(mount)) {
+            // A tmpfs has no source.
+            let Some(source) = mount.source.as_ref().filter(|path| !path.is_empty()) else { continue };
+            let source = match Path::new(source).canonicalize() {
+                Ok(real) => real,
+                Err(error) => {
+                    tracing::warn!(%error, path = %source, "a dump lacks a mount of its service");
+                    continue;
+                }
             };
             let path = directory.join(format!("mount-{number}.tar"));
             if source.iter().any(|part| part == FILES_DIRECTORY) {
@@ -90,12 +98,16 @@ impl DumpedService {
         fs::write(directory.join(SERVICE_FILE), serde_json::to_vec(&self)?)
     }
 
-    /// Its mounts lead into the directory afterwards. An archive must not choose paths of this machine.
+    /// Reads what [`Self::save`] has written. The mounts then lead into `directory`: an archive must not choose paths of this machine.
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
-        let mut service: Self = serde_json::from_slice(&fs::read(inside(directory, SERVICE_FILE)?)?)?;
+        let mut service: Self = serde_json::from_slice(&fs::read(plain_entry(directory, SERVICE_FILE)?)?)?;
         for (number, mount) in service.mounts() {
             mount.source = None;
-            let Ok(packed) = inside(directory, &format!("mount-{number}.tar")) else { continue };
+            let packed = match plain_entry(directory, &format!("mount-{number}.tar")) {
+                // `save` has left this mount out.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                found => found?,
+            };
             mount.source = Some(unpack(fs::File::open(packed)?, directory)?.display().to_string());
         }
         if let Some(host) = &mut service.container.settings.host_config {
@@ -103,6 +115,11 @@ impl DumpedService {
         }
         Ok(service)
     }
+}
+
+/// Whether a service may need the content of a mount to start: a host path, or a volume that it only reads.
+fn is_input(mount: &MountPoint) -> bool {
+    mount.name.is_none() || mount.rw != Some(true)
 }
 
 #[cfg(test)]
@@ -186,6 +203,20 @@ mod tests {
             .append_path_with_name(dump.path().join("link"), MOUNT_MEMBER)
             .and_then(|()| forged.finish())
             .expect("written");
+        assert!(
+            DumpedService::open(dump.path()).is_err_and(|error| error.to_string().contains("no plain file"))
+        );
+    }
+
+    #[test]
+    fn a_mount_that_cannot_be_unpacked_is_not_taken_for_one_that_was_left_out() {
+        let dump = tempfile::tempdir().expect("a directory");
+        let container = json!({ "settings": { "Mounts": [{}] }, "awaits_port": false });
+        let service =
+            DumpedService::deserialize(json!({ "container": container, "load": "" })).expect("valid");
+        service.save(dump.path()).expect("saved");
+        assert!(DumpedService::open(dump.path()).is_ok());
+        std::os::unix::fs::symlink("elsewhere", dump.path().join("mount-0.tar")).expect("made");
         assert!(
             DumpedService::open(dump.path()).is_err_and(|error| error.to_string().contains("no plain file"))
         );

@@ -2,6 +2,8 @@
 //!
 //! A copy of the container loads the dump, so clients never see a half-filled database, and a failure replaces nothing. It has
 //! the service's settings of today (`declared_service`), and the command with which the archive was written (`dump_files`).
+//!
+//! A *dump* is the output of a command such as `pg_dump`. The copy of the container is called *scratch*, and has no network.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,11 +21,13 @@ use mesita_api::v1;
 use mesita_api::volume_orders::TransferError;
 use tokio::sync::mpsc;
 
-use super::commands::{CHECK_INTERVAL, Streams, run, shell, shell_with_pipefail};
+use super::commands::{CHECK_INTERVAL, CommandOutcome, Streams, run, shell, shell_with_pipefail};
 use super::data::{EngineVolumes, in_directory, no_answer};
 use super::dump_files::DumpedService;
-use super::scratch::{ScratchContainer, ServiceContainer, health_check, listens, no_writer, writer};
-use super::scratch_mounts::inside;
+use super::scratch::{
+    ScratchContainer, ServiceContainer, find_service_container, health_check, listens, no_service_container,
+};
+use super::scratch_mounts::plain_entry;
 use super::whole_output;
 use crate::containerizer::containers::is_running;
 use crate::engine::{ReadContainers as _, if_present};
@@ -64,11 +68,11 @@ impl EngineVolumes {
         output: mpsc::Sender<Bytes>,
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
-        let found = writer(client, &[volume]).await.map_err(TransferError::passing)?;
-        let settings = found.filter(is_running).ok_or_else(no_writer)?;
+        let found = find_service_container(client, &[volume]).await.map_err(TransferError::passing)?;
+        let settings = found.filter(is_running).ok_or_else(no_service_container)?;
         let id = settings.id.as_deref().unwrap_or_default();
         let outcome = whole_output::run(client, id, &commands.dump, output).await;
-        if let Some(failure) = outcome.map_err(|error| no_answer(&error))? {
+        if let CommandOutcome::Failed(failure) = outcome.map_err(|error| no_answer(&error))? {
             let reason = format!("the dump has failed with {failure}");
             // A deploy or a restart has cut it off. The leader repeats it when the service is healthy again.
             let is_interrupted = has_ended_since(client, &settings).await?;
@@ -98,6 +102,7 @@ impl EngineVolumes {
     ) -> Result<(), TransferError> {
         let mut service = in_directory(load.directory, DumpedService::open).await?;
         Box::pin(self.update_settings(&mut service, load, masters)).await?;
+        // The archive and the service may name different commands. Each attempt begins on an empty volume.
         let mut failures = Vec::new();
         for command in load.settings.loads(service.dump.as_deref(), &service.load) {
             if !failures.is_empty() {
@@ -113,7 +118,8 @@ impl EngineVolumes {
             .with_missing_mounts(TransferError::lasting(failures.join(". With the declared `load`, "))))
     }
 
-    /// Gives a dumped service the newest settings that can be had.
+    /// Gives a dumped service the newest settings that can be had: those of a task that the leader has sent, else those of a
+    /// container on this machine, else those in the archive.
     async fn update_settings(
         &self,
         service: &mut DumpedService,
@@ -129,8 +135,9 @@ impl EngineVolumes {
             return service
                 .take_settings(Box::pin(self.settings_of_task(task.clone(), load.directory)).await?);
         }
-        if let Some(present) =
-            writer(self.client().await?, &[load.volume]).await.map_err(TransferError::passing)?
+        if let Some(present) = find_service_container(self.client().await?, &[load.volume])
+            .await
+            .map_err(TransferError::passing)?
         {
             service.container.settings = present;
             return Ok(());
@@ -143,6 +150,7 @@ impl EngineVolumes {
         self.get_image(settings.image.as_deref().unwrap_or_default(), masters).await
     }
 
+    /// Loads the dump with one command, and checks that the service starts again on the result.
     async fn try_load(
         &self,
         service: &DumpedService,
@@ -157,11 +165,13 @@ impl EngineVolumes {
         Box::pin(scratch.start(service.container.clone(), &volumes, health.clone(), None)).await?;
 
         let input =
-            in_directory(directory, |directory| fs::File::open(inside(directory, Self::DUMP_OUTPUT)?))
+            in_directory(directory, |directory| fs::File::open(plain_entry(directory, Self::DUMP_OUTPUT)?))
                 .await?;
         let streams = Streams { stdin: Some(Box::new(tokio::fs::File::from(input))), stdout: None };
         let loading = run(client, name, shell_with_pipefail(command), streams);
-        let late = |_| Ok(Some(format!("a timeout after {} hours", LOAD_TIMEOUT.as_secs() / 3_600)));
+        let late = |_| {
+            Ok(CommandOutcome::Failed(format!("a timeout after {} hours", LOAD_TIMEOUT.as_secs() / 3_600)))
+        };
         let outcome = tokio::time::timeout(LOAD_TIMEOUT, loading).await.unwrap_or_else(late);
         if let Err(failure) = scratch.judge("the load", outcome).await {
             return Err(TransferError::lasting(format!(

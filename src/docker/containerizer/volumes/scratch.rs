@@ -1,4 +1,6 @@
 //! Tries a service on the data of a backup, in a copy of its container that can change nothing else.
+//!
+//! That *scratch container* has the settings of the service's container, no network, and the unpacked backup as its volumes.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +15,7 @@ use bollard::query_parameters::{
 use mesita_api::volume_orders::TransferError;
 use mesita_os::port_holder;
 
-use super::commands::{CHECK_INTERVAL, Streams, last_output, run, shell};
+use super::commands::{CHECK_INTERVAL, CommandOutcome, Streams, last_output, run, shell};
 use super::data::{EngineVolumes, in_directory};
 use super::scratch_mounts::scratch_mounts;
 use super::scratch_settings::scratch_container;
@@ -57,16 +59,21 @@ impl EngineVolumes {
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
         let names: Vec<&str> = volumes.keys().map(String::as_str).collect();
-        let original = writer(client, &names).await.map_err(TransferError::passing)?.ok_or_else(no_writer)?;
-        let mut checks = health_check(&original).into_iter().chain(command.map(shell));
-        let first = checks.next().ok_or_else(|| {
-            TransferError::lasting(
-                "the service has no health check; give it one, or name a command that checks its data",
-            )
-        })?;
-        let second = checks.next();
+        let original = find_service_container(client, &names)
+            .await
+            .map_err(TransferError::passing)?
+            .ok_or_else(no_service_container)?;
+        let (check, once) = match (health_check(&original), command.map(shell)) {
+            (Some(health), command) => (health, command),
+            (None, Some(command)) => (command, None),
+            (None, None) => {
+                return Err(TransferError::lasting(
+                    "the service has no health check; give it one, or name a command that checks its data",
+                ));
+            }
+        };
         let original = ServiceContainer { settings: original, awaits_port: false };
-        ScratchContainer { client, name, directory }.start(original, volumes, first, second).await
+        ScratchContainer { client, name, directory }.start(original, volumes, check, once).await
     }
 
     /// Removes that container with its unnamed volumes. A missing one is no error.
@@ -107,12 +114,14 @@ impl ScratchContainer<'_> {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
             "it has not ended".clone_into(&mut last_failure);
-            while let Some(failure) = run(client, name, check.clone(), Streams::default()).await? {
+            while let CommandOutcome::Failed(failure) =
+                run(client, name, check.clone(), Streams::default()).await?
+            {
                 last_failure = failure;
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
             "it has not ended".clone_into(&mut last_failure);
-            let Some(command) = command else { return Ok(None) };
+            let Some(command) = command else { return Ok(CommandOutcome::Succeeded) };
             run(client, name, command, Streams::default()).await
         };
         let Ok(outcome) = tokio::time::timeout(TIMEOUT, Box::pin(trying)).await else {
@@ -128,11 +137,11 @@ impl ScratchContainer<'_> {
     pub(super) async fn judge(
         &self,
         subject: &str,
-        outcome: Result<Option<String>, Error>,
+        outcome: Result<CommandOutcome, Error>,
     ) -> Result<(), TransferError> {
         let problem = match outcome {
-            Ok(None) => return Ok(()),
-            Ok(Some(failure)) => format!("{subject} has failed with {failure}"),
+            Ok(CommandOutcome::Succeeded) => return Ok(()),
+            Ok(CommandOutcome::Failed(failure)) => format!("{subject} has failed with {failure}"),
             Err(error) => explain(&error),
         };
         Err(TransferError::lasting(early_end(self.client, self.name).await.unwrap_or(problem)))
@@ -144,12 +153,13 @@ pub(super) fn listens(container: &ContainerInspectResponse) -> bool {
     container.state.as_ref().and_then(|state| state.pid).is_some_and(port_holder::has_public_listener)
 }
 
-pub(super) fn no_writer() -> TransferError {
+pub(super) fn no_service_container() -> TransferError {
     TransferError::passing("no service has a container with the volume; start it")
 }
 
-/// The container of a service with these volumes: one that writes to them, has a health check and runs, in this order.
-pub(super) async fn writer(
+/// The container of a service with these volumes. Among several, it prefers one that writes to them, then one with a health
+/// check, then one that runs.
+pub(super) async fn find_service_container(
     client: &Docker,
     volumes: &[&str],
 ) -> Result<Option<ContainerInspectResponse>, EngineError> {
@@ -181,12 +191,20 @@ pub(super) fn health_check(container: &ContainerInspectResponse) -> Option<Vec<S
     }
 }
 
-/// How a container has ended, if it has.
+/// How a container has ended, if it has. This only improves the text of a failure, so errors of the engine are left out.
 async fn early_end(client: &Docker, name: &str) -> Option<String> {
     // A command fails a moment before the engine knows of the end of its container.
     tokio::time::sleep(CHECK_INTERVAL).await;
-    let state = client.read_container(name).await.ok().filter(|found| !is_running(found))?.state?;
-    let code = state.exit_code.filter(|_| state.error.as_deref().unwrap_or_default().is_empty())?;
+    let found = client.read_container(name).await.ok()?;
+    if is_running(&found) {
+        return None;
+    }
+    let state = found.state?;
+    // The engine could not start the program, and the caller has that error.
+    if state.error.is_some_and(|error| !error.is_empty()) {
+        return None;
+    }
+    let code = state.exit_code?;
     let logs =
         client.logs(name, Some(LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build()));
     Some(format!(

@@ -8,6 +8,8 @@
 //! | one with large logs or with sockets | an empty directory |
 //! | another large one | the same, but only to read |
 //! | a volume or a path that it reads | the same, unless it is a socket or a device |
+//!
+//! The copy, or *scratch container*, verifies a backup or loads a dump while the real service may run.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
@@ -25,7 +27,7 @@ pub(super) const MAX_MOUNT_BYTES: usize = 4 << 20;
 /// A directory below one of these has nothing that a program needs for its start.
 const RUNTIME_DIRECTORIES: [&str; 4] = ["log", "logs", "run", "tmp"];
 
-/// Chooses the mounts, and makes the private directories below `work`. Blocks.
+/// Chooses the mounts, and makes the private directories below `work`. `volumes` has the unpacked backup of each volume. Blocks.
 pub(super) fn scratch_mounts(
     original: &ContainerInspectResponse,
     volumes: &BTreeMap<String, PathBuf>,
@@ -47,6 +49,7 @@ pub(super) fn scratch_mounts(
     Ok(mounts)
 }
 
+/// Applies the table above to one mount. `None` leaves it out.
 fn scratch_mount(
     point: &MountPoint,
     subpath: &str,
@@ -54,18 +57,18 @@ fn scratch_mount(
     work: &Path,
 ) -> io::Result<Option<Mount>> {
     let target = point.destination.clone();
-    let bind = |path: PathBuf, is_read_only| {
-        Some(bind_mount(path.display().to_string(), target.clone(), is_read_only))
-    };
+    let writable = |path: PathBuf| Some(bind_mount(path.display().to_string(), target.clone(), false));
+    let read_only = |path: PathBuf| Some(bind_mount(path.display().to_string(), target.clone(), true));
     if let Some(root) = point.name.as_ref().and_then(|name| volumes.get(name)) {
-        return Ok(bind(part_of_volume(root, subpath)?, false));
+        return Ok(writable(part_of_volume(root, subpath)?));
     }
     let is_written = point.rw == Some(true);
     if is_written && point.name.is_some() {
         return Ok(Some(Mount { typ: Some(MountType::VOLUME), target, ..Mount::default() }));
     }
+    // A path that this node cannot see counts as missing. If the service needs it, its check fails.
     let Some(source) = point.source.as_ref().map(PathBuf::from).filter(|path| path.exists()) else {
-        return Ok(if is_written { bind(empty_directory(work)?, false) } else { None });
+        return Ok(if is_written { writable(empty_directory(work)?) } else { None });
     };
     let source = source.canonicalize()?;
     // A socket takes requests even if it is read-only.
@@ -74,20 +77,20 @@ fn scratch_mount(
     }
     if !is_written {
         let part = if subpath.is_empty() { source.clone() } else { source.join(subpath).canonicalize()? };
-        return Ok(if part.starts_with(&source) { bind(part, true) } else { None });
+        return Ok(if part.starts_with(&source) { read_only(part) } else { None });
     }
     if let Some(packed) = pack_if_small(&source) {
         match unpack(packed.as_slice(), work) {
-            // A node without root cannot give the copies their owners.
+            // A node without root cannot give the copies their owners, so it treats the path as a large one.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-            copy => return Ok(bind(copy?, false)),
+            copy => return Ok(writable(copy?)),
         }
     }
     let mut names = target.iter().flat_map(|path| path.split('/'));
     if source.is_dir() && names.any(|name| RUNTIME_DIRECTORIES.contains(&name)) {
-        return Ok(bind(empty_directory(work)?, false));
+        return Ok(writable(empty_directory(work)?));
     }
-    Ok(bind(source, true))
+    Ok(read_only(source))
 }
 
 /// The directory of a `subpath`, which an empty volume does not have yet. A link in the backup must not lead out of it.
@@ -119,26 +122,42 @@ fn empty_directory(work: &Path) -> io::Result<PathBuf> {
 pub(super) fn pack<W: io::Write>(source: &Path, to: W) -> io::Result<W> {
     let mut builder = tar::Builder::new(to);
     builder.follow_symlinks(false);
-    match source.is_dir() {
-        true => builder.append_dir_all(MOUNT_MEMBER, source)?,
-        false => builder.append_path_with_name(source, MOUNT_MEMBER)?,
+    if source.is_dir() {
+        builder.append_dir_all(MOUNT_MEMBER, source)?;
+    } else {
+        builder.append_path_with_name(source, MOUNT_MEMBER)?;
     }
     builder.into_inner()
 }
 
-/// A file or directory as a tar archive. `None` if it is too large, or has something else, such as a socket.
+/// A file or directory as a tar archive. `None` if it is too large or cannot be packed, as a socket cannot.
 pub(super) fn pack_if_small(source: &Path) -> Option<Vec<u8>> {
-    let room = (source.is_dir() || source.is_file()).then(|| vec![0; MAX_MOUNT_BYTES].into_boxed_slice())?;
-    let packed = pack(source, io::Cursor::new(room)).ok()?;
-    Some(packed.get_ref()[..packed.position().try_into().ok()?].to_vec())
+    if !source.is_dir() && !source.is_file() {
+        return None;
+    }
+    let mut packed = vec![0; MAX_MOUNT_BYTES];
+    let unused_bytes = match pack(source, packed.as_mut_slice()) {
+        Ok(unused) => unused.len(),
+        // The buffer is full.
+        Err(error) if error.kind() == io::ErrorKind::WriteZero => return None,
+        Err(error) => {
+            tracing::warn!(%error, path = %source.display(), "a mount of a service cannot be copied");
+            return None;
+        }
+    };
+    packed.truncate(MAX_MOUNT_BYTES - unused_bytes);
+    Some(packed)
 }
 
 /// The path of an entry that is a file or a directory, and no link or device.
-pub(super) fn inside(directory: &Path, name: &str) -> io::Result<PathBuf> {
+pub(super) fn plain_entry(directory: &Path, name: &str) -> io::Result<PathBuf> {
     let path = directory.join(name);
     let kind = path.symlink_metadata()?.file_type();
     let is_plain = (kind.is_file() || kind.is_dir()) && !directory.is_symlink();
-    is_plain.then_some(path).ok_or_else(|| io::Error::other(format!("{name} is no plain file")))
+    if !is_plain {
+        return Err(io::Error::other(format!("{name} is no plain file")));
+    }
+    Ok(path)
 }
 
 /// Unpacks what [`pack`] has written into a new directory below `work`. Returns the path of the copy.
@@ -147,7 +166,7 @@ pub(super) fn unpack(packed: impl io::Read, work: &Path) -> io::Result<PathBuf> 
     let mut archive = tar::Archive::new(packed);
     archive.set_preserve_ownerships(true);
     archive.unpack(&root)?;
-    inside(&root, MOUNT_MEMBER)
+    plain_entry(&root, MOUNT_MEMBER)
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! The settings that the copy of a service's container takes from the original.
+//!
+//! That *scratch container* verifies a backup or loads a dump while the real service may run, so it must not reach the service.
 
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, Mount};
 use mesita_api::kept_container::compose_labels;
@@ -66,6 +68,7 @@ pub(super) fn scratch_container(
     }
 }
 
+/// A privileged original gives its capabilities, but not the devices of the host.
 fn scratch_host(mut host: HostConfig) -> HostConfig {
     let mut security_options = host.security_opt.unwrap_or_default();
     if host.privileged == Some(true) {
@@ -76,6 +79,7 @@ fn scratch_host(mut host: HostConfig) -> HostConfig {
     // The unpacked files have no labels of SELinux.
     security_options.retain(|option| !option.starts_with("label"));
     security_options.push("label=disable".to_owned());
+    // A container without a network has no such interfaces.
     if let Some(sysctls) = &mut host.sysctls {
         sysctls.retain(|name, _| !name.contains(".eth"));
     }

@@ -1,4 +1,4 @@
-//! Runs a command whose output is of use only as a whole.
+//! Runs a command in a container, and detects a truncated output. The dump of a database is of use only as a whole.
 //!
 //! Two seconds after the end of a command, Docker drops what is still in its pipes, and keeps the exit code 0. So a shell around
 //! the command prints an end mark, and stays until this side has read the mark and has closed the shell's input.
@@ -8,7 +8,7 @@ use bollard::errors::Error;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 
-use super::commands::{self, Streams, shell_with_pipefail};
+use super::commands::{self, CommandOutcome, Streams, shell_with_pipefail};
 
 /// Takes the mark, and then the words of the command.
 const WITH_END_MARK: &str = r#""$@" </dev/null || exit
@@ -29,7 +29,7 @@ pub(super) async fn run(
     container: &str,
     command: &str,
     output: mpsc::Sender<Bytes>,
-) -> Result<Option<String>, Error> {
+) -> Result<CommandOutcome, Error> {
     let mark = format!("{:032x}", rand::random::<u128>());
     let (sender, pieces) = mpsc::channel(1);
     let (open_input, input) = tokio::io::duplex(1);
@@ -39,7 +39,9 @@ pub(super) async fn run(
         forward(pieces, mark.as_bytes(), output, open_input),
     );
     match outcome? {
-        None if !is_whole => Ok(Some("an output that lacks its end".to_owned())),
+        CommandOutcome::Succeeded if !is_whole => {
+            Ok(CommandOutcome::Failed("an output that lacks its end".to_owned()))
+        }
         outcome => Ok(outcome),
     }
 }
