@@ -24,7 +24,10 @@ use mesita_api::negotiate::Encoding;
 use mesita_api::page::OfferRefusal;
 use mesita_api::pieces::Pieces;
 use mesita_api::v1::{agent, master, scheduler};
+use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
+use mesita_messages::ServiceStatusApi;
+use mesita_messages::services::{ServiceSummary, ShutdownProgress};
 use mesita_registry::run::Registry;
 use tokio::sync::watch;
 
@@ -36,6 +39,7 @@ pub(super) struct MasterApis {
     pub(super) operator: Arc<dyn OperatorApi>,
     pub(super) connector: Arc<dyn LocalConnector>,
     pub(super) marathon: Arc<dyn MarathonApi>,
+    pub(super) service_status: Arc<dyn ServiceStatusApi>,
     pub(super) cluster: Arc<dyn ClusterApi>,
     pub(super) tasks: Arc<dyn TaskReporter>,
     pub(super) readiness: Arc<dyn ReadinessReporter>,
@@ -89,9 +93,9 @@ impl InProcessLeader {
         newest.map(|(_, id, apis)| (*id, apis.clone())).ok_or(ApiError::NotLeader { leader: None })
     }
 
-    fn leading_marathon(&self) -> Result<Arc<dyn MarathonApi>, MarathonError> {
+    fn leading_apis(&self) -> Result<MasterApis, MarathonError> {
         let leader = self.leader().map_err(|_| MarathonError::Unavailable("no master leads".to_owned()))?;
-        Ok(leader.1.marathon)
+        Ok(leader.1)
     }
 }
 
@@ -196,6 +200,16 @@ async fn until_paused(mut paused: watch::Receiver<BTreeSet<NodeId>>, id: NodeId)
     let _ = paused.wait_for(|paused| paused.contains(&id)).await;
 }
 
+impl ServiceStatusApi for InProcessLeader {
+    fn service_summaries(&self) -> BoxFuture<'_, Result<Vec<ServiceSummary>, MarathonError>> {
+        Box::pin(async { self.leading_apis()?.service_status.service_summaries().await })
+    }
+
+    fn end_all(&self) -> BoxFuture<'_, Result<Option<ShutdownProgress>, MarathonError>> {
+        Box::pin(async { self.leading_apis()?.service_status.end_all().await })
+    }
+}
+
 #[async_trait]
 impl MarathonApi for InProcessLeader {
     async fn call_from(
@@ -212,7 +226,7 @@ impl MarathonApi for InProcessLeader {
             leader.uploads.add_progress(&mut response.body);
             return Ok(response);
         }
-        self.leading_marathon()?.call_from(request, principal, origin).await
+        self.leading_apis()?.marathon.call_from(request, principal, origin).await
     }
 
     async fn call_with_load(
@@ -222,15 +236,15 @@ impl MarathonApi for InProcessLeader {
         principal: Principal,
         origin: Origin,
     ) -> Result<Response, MarathonError> {
-        self.leading_marathon()?.call_with_load(request, load, principal, origin).await
+        self.leading_apis()?.marathon.call_with_load(request, load, principal, origin).await
     }
 
     async fn events(&self, types: Vec<String>, client: IpAddr) -> Result<EventStream, MarathonError> {
-        self.leading_marathon()?.events(types, client).await
+        self.leading_apis()?.marathon.events(types, client).await
     }
 
     async fn metrics(&self) -> Result<MarathonMetrics, MarathonError> {
-        self.leading_marathon()?.metrics().await
+        self.leading_apis()?.marathon.metrics().await
     }
 
     fn leader(&self) -> Option<String> {

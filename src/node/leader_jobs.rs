@@ -8,12 +8,14 @@ use mesita_api::discovery::DirectoryChange;
 use mesita_api::ingress::IngressState;
 use mesita_api::interfaces::MarathonApi;
 use mesita_api::interfaces::cluster::{ClusterApi, ClusterStatus, NodeSelection};
-use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
+use mesita_api::marathon::{MarathonError, Request, SecretRequest};
 use mesita_api::secrets::SecretValue;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_definitions::State;
 use mesita_ingress::{Cluster, Controller};
+use mesita_messages::ServiceStatusApi;
+use mesita_messages::services::ServiceSummary;
 use mesita_network::discovery;
 use mesita_registry::run::{Leadership, Registry};
 use tokio::sync::watch;
@@ -26,6 +28,7 @@ use super::membership::BucketBackups;
 struct OwnMaster {
     registry: Registry,
     services: Arc<dyn MarathonApi>,
+    service_status: Arc<dyn ServiceStatusApi>,
     cluster: Arc<dyn ClusterApi>,
     directory: discovery::run::Handle,
     /// What the controller of the ingress has published in this term.
@@ -44,6 +47,7 @@ pub(super) fn start(
     let master = Arc::new(OwnMaster {
         registry: registry.clone(),
         services: Arc::clone(&apis.marathon),
+        service_status: Arc::clone(&apis.service_status),
         cluster: Arc::clone(&apis.cluster),
         ingress: watch::Sender::default(),
         directory: environment.directory.clone(),
@@ -118,7 +122,11 @@ impl mesita_alerts::Cluster for OwnMaster {
         status.masters.iter().any(|master| master.role == "leader").then_some(status)
     }
 
-    async fn call(&self, request: Request) -> Result<Response, MarathonError> {
-        self.services.call(request, None).await
+    async fn services(&self) -> Result<Vec<ServiceSummary>, MarathonError> {
+        self.service_status.service_summaries().await
+    }
+
+    async fn change_secret(&self, request: SecretRequest) -> Result<(), MarathonError> {
+        self.services.call(Request::Secrets(request), None).await.map(drop)
     }
 }

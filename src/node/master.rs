@@ -265,6 +265,7 @@ impl RunningMaster {
             tasks: Arc::clone(&master) as _,
             history: Arc::clone(&master) as _,
             readiness: Arc::clone(&service) as _,
+            service_status: Arc::clone(&service) as _,
             marathon: service,
             #[cfg(feature = "tls")]
             uploads: Default::default(),

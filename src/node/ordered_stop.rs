@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use mesita_api::interfaces::MarathonApi;
-use mesita_api::marathon::Request;
+use mesita_messages::ServiceStatusApi as _;
 
 use super::in_process_leader::InProcessLeader;
 
@@ -20,16 +19,16 @@ pub(super) async fn end_in_order(leading: InProcessLeader) {
     let mut task_count = None;
     let mut deadline = tokio::time::Instant::now();
     loop {
-        let answer = MarathonApi::call(&leading, Request::EndAll, None);
-        let body = match tokio::time::timeout(ANSWER_TIMEOUT, answer).await {
-            Ok(Ok(response)) => response.body,
+        let progress = match tokio::time::timeout(ANSWER_TIMEOUT, leading.end_all()).await {
+            Ok(Ok(Some(progress))) => progress,
+            Ok(Ok(None)) => return,
             Ok(Err(error)) => return tracing::debug!(%error, "all tasks end at the same time"),
             Err(_) => return tracing::warn!("no master answers, so all tasks end at the same time"),
         };
-        let Some(count) = body["tasks"].as_u64() else { return };
+        let count = progress.tasks;
         let now = tokio::time::Instant::now();
         if task_count.replace(count) != Some(count) {
-            let grace = Duration::try_from_secs_f64(body["graceSeconds"].as_f64().unwrap_or_default());
+            let grace = Duration::try_from_secs_f64(progress.grace_seconds);
             deadline = now + grace.unwrap_or_default() + KILL_TIMEOUT;
         } else if now >= deadline {
             return tracing::warn!("{count} tasks do not end in order, so they all end at the same time");

@@ -1,5 +1,10 @@
-//! Finds the problems in what the leader knows.
+//! Finds the problems in what the leading master knows about the cluster.
+//!
+//! For each check, the loop creates an empty [`Observation`] and calls `add_machines`, `add_records`, `add_services` and
+//! `add_certificates`. Each of these judges its subjects as fine (it adds nothing), as having a problem, or as unknown.
+//! This module keeps no history: `incidents` decides whether a problem has lasted long enough for a message.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -12,41 +17,45 @@ use mesita_api::volume_record::VolumeRecord;
 use mesita_base::time::Timestamp;
 use mesita_controllers::Records;
 use mesita_definitions::jobs::failed_run;
-use mesita_definitions::listed::readable_part;
 use mesita_definitions::{AppSpec, ProjectRecord, ReleaseOrder, State, shown_release};
-use serde_json::Value;
+use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
 
 use super::incidents::{Incident, Kind, Observation, Problem};
-use super::receiver::inert;
+use super::receiver::sanitize;
 
-/// Longer names and details are cut, so that a record fits into a secret.
+/// Longer names and details are cut, so that all messages for a receiver fit into the secret that stores them.
 const MAX_NAME_BYTES: usize = 160;
 const MAX_DETAIL_BYTES: usize = 400;
-/// How long a service may be down, or a machine silent, as they are during a restart.
+/// How long a service may be down, or a machine silent, without an alert. A restart takes less.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
 /// The same for a service during a deployment, which may pull an image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(300);
 /// The same for a service whose volumes are moved, backed up or restored.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3_600);
+/// A certificate of the ingress is overdue in the last eighth of its lifetime. The ingress renews it before the last sixth.
+const OVERDUE_LIFETIME_DIVISOR: u32 = 8;
 
 impl Observation {
+    /// Adds a problem that is an incident at once.
     pub(super) fn add(&mut self, kind: Kind, name: &str, detail: &str) {
         self.add_delayed(kind, name, detail, Duration::ZERO);
     }
 
-    /// Adds something that may be wrong. That begins no incident, and keeps an open one from ending.
+    /// Adds a subject that cannot be judged. That begins no incident, and keeps an open one from ending.
     fn add_unknown(&mut self, kind: Kind, name: &str) {
-        self.add_delayed(kind, name, "", Duration::MAX);
+        self.unknown.insert(Incident { kind, subject: sanitize(name, MAX_NAME_BYTES) });
     }
 
+    /// Adds a problem that is an incident once it has lasted for `delay`. Of several problems with the same kind and name, the
+    /// first one with the shortest delay counts.
     pub(super) fn add_delayed(&mut self, kind: Kind, name: &str, detail: &str, delay: Duration) {
-        let incident = Incident(kind, inert(name, MAX_NAME_BYTES));
+        let incident = Incident { kind, subject: sanitize(name, MAX_NAME_BYTES) };
         if self.problems.get(&incident).is_none_or(|other| delay < other.delay) {
-            self.problems.insert(incident, Problem { detail: inert(detail, MAX_DETAIL_BYTES), delay });
+            self.problems.insert(incident, Problem { detail: sanitize(detail, MAX_DETAIL_BYTES), delay });
         }
     }
 
-    /// Adds the machines with their links, disks and certificates.
+    /// Adds the problems of machines and of their links, disks and certificates.
     pub(crate) fn add_machines(&mut self, status: &ClusterStatus) {
         for lost in &status.lost_machines {
             self.add(Kind::Machine, &lost.name, &format!("it is unreachable since {}", lost.since));
@@ -54,21 +63,31 @@ impl Observation {
         for BrokenLink { from, to, address } in &status.broken_links {
             self.add(Kind::Link, &format!("from {from} to {to}"), &format!("{address} does not answer"));
         }
-        // That list of lost machines has no masters without an agent, and stays empty while most agents are absent.
+        // `lost_machines` has no masters without an agent, and stays empty while most agents are absent. So silence counts, too.
         for master in &status.masters {
-            let name = if master.name.is_empty() { &master.id } else { &master.name };
-            self.add_node(name, master.name.is_empty() && master.is_alive == Some(false), &master.health);
+            // A master has the name of the agent on its machine.
+            let has_agent = !master.name.is_empty();
+            let name = if has_agent { &master.name } else { &master.id };
+            if !has_agent && master.is_alive == Some(false) {
+                self.add_silent_machine(name);
+            }
+            self.add_health(name, &master.health);
         }
         for node in &status.agent_nodes {
-            let is_silent = node.is_alive == Some(false) && node.availability == Some(Availability::Active);
-            self.add_node(&node.name, is_silent, &node.health);
+            // The operator may switch off a node that is drained.
+            if node.is_alive == Some(false) && node.availability == Some(Availability::Active) {
+                self.add_silent_machine(&node.name);
+            }
+            self.add_health(&node.name, &node.health);
         }
     }
 
-    fn add_node(&mut self, name: &str, is_silent: bool, health: &NodeHealth) {
-        if is_silent {
-            self.add_delayed(Kind::Machine, name, "it does not answer the leader", RESTART_DELAY);
-        }
+    fn add_silent_machine(&mut self, name: &str) {
+        self.add_delayed(Kind::Machine, name, "it does not answer the leader", RESTART_DELAY);
+    }
+
+    /// Judges what a node has reported about its disk and its certificate. The level `Ok` is no problem.
+    fn add_health(&mut self, name: &str, health: &NodeHealth) {
         match health.disk {
             Some(disk) if disk.level == Level::Ok => {}
             Some(disk) => self.add(Kind::Disk, name, &format!("{} MiB are free", disk.free_bytes >> 20)),
@@ -82,26 +101,33 @@ impl Observation {
         }
     }
 
-    /// Adds the certificates that the ingress serves. It renews them before the last sixth of their lifetime.
+    /// Adds the certificates of the ingress (the HTTPS proxy) that are overdue for renewal and expire soon.
     pub(crate) fn add_certificates(&mut self, certificates: &[Certificate], now: Timestamp) {
         for Certificate { secret, pem } in certificates {
-            if let Some([start, end]) = validity(pem)
-                && end.since(now) <= end.since(start) / 8
-                && CertificateStatus::judge(end, now) != Level::Ok
-            {
-                self.add(Kind::Certificate, secret, &format!("it is valid until {end}"));
+            let Some(Validity { not_before, not_after }) = validity(pem) else {
+                self.add_unknown(Kind::Certificate, secret);
+                continue;
+            };
+            let lifetime = not_after.since(not_before);
+            let is_overdue = not_after.since(now) <= lifetime / OVERDUE_LIFETIME_DIVISOR;
+            let expires_soon = CertificateStatus::judge(not_after, now) != Level::Ok;
+            if is_overdue && expires_soon {
+                self.add(Kind::Certificate, secret, &format!("it is valid until {not_after}"));
             }
         }
     }
 
-    /// Adds the jobs, releases and volumes.
+    /// Adds the problems that the replicated state records: those of jobs, releases, backups and volumes.
     pub(crate) fn add_records(&mut self, state: &State) {
+        // The history of a job can outlive its app.
         for (id, job) in state.jobs().by_id().iter().filter(|(id, _)| state.apps().contains_key(*id)) {
             if let Some((number, end)) = failed_run(job) {
                 self.add(Kind::Job, id, &format!("run {number}: {}", end.message));
             }
         }
-        state.projects().by_group().values().for_each(|project| self.add_releases(project));
+        for project in state.projects().by_group().values() {
+            self.add_releases(project);
+        }
         let records = Records::of(state);
         for backup in records.cluster_backups() {
             let Some(failure) = &backup.failure else { continue };
@@ -116,97 +142,153 @@ impl Observation {
         }
     }
 
+    /// Adds the problems of a volume: copies that conflict, backups that may not be restorable, and failed schedules.
     pub(super) fn add_volume(&mut self, name: &str, record: &VolumeRecord) {
         let diverged = record.diverged_copies().next();
         let diverged = diverged.map(|copy| format!("the one on {} has diverged", copy.machine.name));
         if let Some(problem) = record.conflict(name).or(diverged) {
             self.add(Kind::Copy, name, &format!("{problem}; see `mesita volume copies {name}`"));
         }
-        record.doubts(name).iter().for_each(|doubt| self.add(Kind::Archive, name, doubt));
+        // These warnings are about backups that were written, such as one whose verification has failed.
+        for warning in record.doubts(name) {
+            self.add(Kind::Archive, name, &warning);
+        }
         for schedule in &record.schedules {
             let Some(failure) = &schedule.failure else { continue };
             let name = format!("{name} to {}", schedule.schedule.store);
+            // A store without a directory is written as `node:NAME:`.
             self.add(Kind::Backup, name.trim_end_matches(':'), failure);
         }
     }
 
-    /// Adds the deployments that have failed since a user's last one succeeded. The cluster's own rollback ends no incident.
+    /// Adds the failed releases of a project. A release is one numbered change; only those that deploy definitions count.
+    /// A failure is a problem until a user deploys successfully, or deletes the project. An automatic rollback does not end it.
     pub(super) fn add_releases(&mut self, project: &ProjectRecord) {
-        let releases = project.releases.iter().rev().take_while(|one| !ReleaseOrder::of(one).ends_project);
-        let is_automatic = |number| project.releases.iter().any(|one| one.rolled_back_by == Some(number));
-        for release in releases.filter(|one| one.is_deployment()).map(shown_release) {
-            match release.verdict {
-                Some(Verdict::Succeeded) if !is_automatic(release.number) => return,
-                Some(Verdict::Failed(failure)) => {
-                    let name = format!("{} of {}", release.number, project.name);
-                    let rollback = release.rolled_back_by.map_or("", |_| "; the cluster rolls it back");
-                    self.add(Kind::Release, &name, &format!("{failure}{rollback}"));
-                }
-                _ => {}
+        for record in project.releases.iter().rev() {
+            if ReleaseOrder::of(record).ends_project {
+                return;
             }
-        }
-    }
-
-    /// Adds the services that should run, and have no working instance. `summaries` answers `Request::ServiceSummaries`.
-    pub(crate) fn add_services(&mut self, summaries: &Value, state: &State) {
-        let completed = state.instances().values().filter(|one| one.end.iter().any(|end| end.succeeded));
-        let completed: BTreeSet<&str> = completed.map(|instance| instance.app_id.as_str()).collect();
-        let transferred = std::cell::LazyCell::new(|| transferred_services(state));
-        let services = summaries["services"].as_array();
-        self.lacks_services = services.is_none();
-        for service in services.into_iter().flatten().map(readable_part::<ServiceSummary>) {
-            let id = service.id.as_str();
-            let is_down = service.instances != 0 && (service.running == 0 || service.healthy == Some(0));
-            if !is_down || service.status == "stopped" || completed.contains(id) || is_one_off(id, state) {
+            if !record.is_deployment() {
                 continue;
             }
-            let delay = if service.status == "deploying" { DEPLOYMENT_DELAY } else { RESTART_DELAY };
-            let delay = if transferred.contains(id) { TRANSFER_DELAY } else { delay };
-            let reason = service.blocked.as_ref().or_else(|| service.reasons.last());
-            let mut reason = reason.map_or("no instance works", String::as_str).to_owned();
-            if let Some(remedy) = &service.remedy {
-                reason += &format!(": {remedy}");
+            let name = format!("{} of {}", record.number, project.name);
+            let is_automatic_rollback =
+                project.releases.iter().any(|other| other.rolled_back_by == Some(record.number));
+            match shown_release(record).verdict {
+                Some(Verdict::Succeeded) if !is_automatic_rollback => return,
+                // These say nothing about the failures before them.
+                Some(Verdict::Succeeded | Verdict::Superseded) => {}
+                Some(Verdict::Failed(failure)) => {
+                    let rollback =
+                        if record.rolled_back_by.is_some() { "; the cluster rolls it back" } else { "" };
+                    self.add(Kind::Release, &name, &format!("{failure}{rollback}"));
+                }
+                // The release goes on, or a later version has written a verdict that this one cannot parse.
+                None => self.add_unknown(Kind::Release, &name),
             }
-            self.add_delayed(Kind::Service, id, &format!("{reason}; see `mesita explain {id}`"), delay);
+        }
+    }
+
+    /// Adds the services that should run, and have no working instance.
+    pub(crate) fn add_services(&mut self, services: &[ServiceSummary], state: &State) {
+        let completed = completed_services(state);
+        // This parses all records, which only a service that is down makes necessary.
+        let stopped_for_transfer = LazyCell::new(|| services_stopped_for_transfer(state));
+        for service in services {
+            let id = service.id.as_str();
+            if !is_down(service) || completed.contains(id) || is_one_off(id, state) {
+                continue;
+            }
+            let delay = if stopped_for_transfer.contains(id) {
+                TRANSFER_DELAY
+            } else if service.status == ServiceStatus::Deploying {
+                DEPLOYMENT_DELAY
+            } else {
+                RESTART_DELAY
+            };
+            let detail = format!("{}; see `mesita explain {id}`", why_down(service));
+            self.add_delayed(Kind::Service, id, &detail, delay);
         }
     }
 }
 
-/// What alerts need of a service in the answer to `Request::ServiceSummaries`.
-#[derive(Default, serde::Deserialize)]
-#[serde(default)]
-struct ServiceSummary {
-    id: String,
-    status: String,
-    instances: u64,
-    running: u64,
-    /// `None` without health checks.
-    healthy: Option<u64>,
-    reasons: Vec<String>,
-    blocked: Option<String>,
-    remedy: Option<String>,
+/// Whether a service should have instances, and none of them works. One that a user has stopped is not down.
+fn is_down(service: &ServiceSummary) -> bool {
+    // The pattern names every field, so that a change of the summary does not compile until alerts have considered it.
+    let ServiceSummary {
+        status,
+        instances,
+        running,
+        healthy,
+        id: _,
+        project: _,
+        name: _,
+        is_pod: _,
+        is_job: _,
+        role: _,
+        staged: _,
+        unhealthy: _,
+        addresses: _,
+        version: _,
+        reasons: _,
+        diagnosis: _,
+    } = *service;
+    let should_run = instances > 0 && status != ServiceStatus::Stopped;
+    // `healthy` is `None` for a service without health checks.
+    should_run && (running == 0 || healthy == Some(0))
 }
 
+/// The most important reason why a service is down, with the remedy if there is one.
+fn why_down(service: &ServiceSummary) -> String {
+    // When very many services are down, only some have a diagnosis and reasons.
+    let Diagnosis { blocked, remedy, recent_ends: _, previous_release: _ } =
+        service.diagnosis.clone().unwrap_or_default();
+    let last_reason = service.reasons.as_ref().and_then(|reasons| reasons.last());
+    let reason = blocked.as_ref().or(last_reason).map_or("no instance works", String::as_str);
+    match remedy {
+        Some(remedy) => format!("{reason}: {remedy}"),
+        None => reason.to_owned(),
+    }
+}
+
+/// The services with an instance that has done its work and exited, as a database migration does.
+fn completed_services(state: &State) -> BTreeSet<&str> {
+    let instances = state.instances().values();
+    let completed = instances.filter(|instance| instance.end.as_ref().is_some_and(|end| end.succeeded));
+    completed.map(|instance| instance.app_id.as_str()).collect()
+}
+
+/// Whether an app runs a single command, for `mesita run` or for a job. Its failure reaches the user in another way.
 fn is_one_off(id: &str, state: &State) -> bool {
-    let app = state.apps().get(id).and_then(|entry| AppSpec::of_version(&entry.current).ok());
-    app.is_some_and(|app| app.definition.labels.contains_key(ONE_OFF))
+    let Some(entry) = state.apps().get(id) else { return false };
+    // An app whose definition cannot be parsed counts as a service, so it gets its alert.
+    AppSpec::of_version(&entry.current).is_ok_and(|app| app.definition.labels.contains_key(ONE_OFF))
 }
 
-/// The services that an open transfer has stopped.
-fn transferred_services(state: &State) -> BTreeSet<String> {
+/// The services that the cluster has stopped in order to move, back up or restore their volumes.
+fn services_stopped_for_transfer(state: &State) -> BTreeSet<String> {
     let records = Records::of(state);
     records
         .open_transfers()
-        .filter(|one| one.stopped.is_some())
-        .flat_map(|one| one.services.clone())
+        .filter(|transfer| transfer.stopped.is_some())
+        .flat_map(|transfer| transfer.services.clone())
         .collect()
 }
 
-/// The first and the last moment of the first certificate in a chain.
-fn validity(pem: &str) -> Option<[Timestamp; 2]> {
+/// The period in which a certificate is valid.
+struct Validity {
+    not_before: Timestamp,
+    not_after: Timestamp,
+}
+
+/// The validity of the first certificate in a PEM file. `None` if there is none, or if it cannot be parsed.
+fn validity(pem: &str) -> Option<Validity> {
     let mut blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
     let first = blocks.find(|block| block.label == "CERTIFICATE")?;
     let validity = first.parse_x509().ok()?.validity().clone();
-    let seconds = [validity.not_before.timestamp(), validity.not_after.timestamp()];
-    Some(seconds.map(|seconds| Timestamp::from_nanos(seconds.saturating_mul(1_000_000_000))))
+    let from_seconds = |seconds: i64| Timestamp::from_nanos(seconds.saturating_mul(1_000_000_000));
+    Some(Validity {
+        not_before: from_seconds(validity.not_before.timestamp()),
+        not_after: from_seconds(validity.not_after.timestamp()),
+    })
 }

@@ -1,12 +1,16 @@
-//! The URLs that get alerts, and the text that they get.
+//! A receiver is a webhook that gets alerts. This module has its stored form, checks its URL, and makes text safe for it.
+//!
+//! The URL of a webhook is its password. So `mesita alert add` stores each [`Receiver`] as JSON in a secret of the cluster,
+//! where the leading master reads it. The leader keeps the delivery state (the *record*) in a second secret.
 
 use hyper::Uri;
 use mesita_base::text::without_passwords;
 use serde::{Deserialize, Serialize};
 
-/// The folder of the secrets with the receivers, by name. No project has a dot in its name, so no project's token reaches it.
+/// The prefix of the secrets that hold receivers; the receiver's name follows. The API token of a compose project reaches only
+/// secrets below the project's name, which cannot have a dot.
 pub const RECEIVERS: &str = "mesita.alerts/receivers/";
-/// The folder of the secrets with their records, by id.
+/// The prefix of the secrets that hold records; the receiver's id follows.
 pub(crate) const RECORDS: &str = "mesita.alerts/records/";
 /// Maximum number of receivers, and so of open requests. The leader ignores further ones.
 pub const MAX_RECEIVERS: usize = 10;
@@ -20,7 +24,7 @@ pub struct Receiver {
     pub url: String,
     /// What they contain.
     pub format: Format,
-    /// The number of tests that users have asked for.
+    /// The number of tests that users have asked for. `mesita alert test` raises it, and the leader then sends one.
     pub tests: u64,
 }
 
@@ -32,8 +36,22 @@ pub enum Format {
     Json,
     /// Messages in plain text, for ntfy.
     Text,
-    /// No messages, but a regular GET request.
+    /// No messages, but a regular GET request, so that its server notices the loss of the whole cluster.
     Heartbeat,
+}
+
+/// Why a URL cannot be that of a receiver. No message repeats a part of the URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UrlError {
+    /// It is malformed, has another scheme, or has no host.
+    #[error("the URL must be like https://HOST/PATH")]
+    NotHttp,
+    /// It has a user or a password, which the leader would not send.
+    #[error("the URL cannot have a login; put a token in its query")]
+    HasLogin,
+    /// What follows its host is no port number.
+    #[error("the URL has no valid port")]
+    InvalidPort,
 }
 
 impl Receiver {
@@ -47,20 +65,30 @@ impl Receiver {
 /// Reads the URL of a receiver.
 ///
 /// # Errors
-/// What is wrong with the URL, without any part of it.
-pub fn parse_url(text: &str) -> Result<Uri, &'static str> {
-    let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host() != Some("");
-    let url = text.parse().ok().filter(is_http).ok_or("the URL must be like https://HOST/PATH")?;
-    match url.authority().map_or("", |server| server.as_str()) {
-        server if server.contains('@') => Err("the URL cannot have a login; put a token in its query"),
-        server if url.port().is_none() && Some(server) != url.host() => Err("the URL has no valid port"),
-        _ => Ok(url),
+/// The leader could not send a request to this URL.
+pub fn parse_url(text: &str) -> Result<Uri, UrlError> {
+    let url: Uri = text.parse().map_err(|_| UrlError::NotHttp)?;
+    let authority = url.authority().ok_or(UrlError::NotHttp)?;
+    if !matches!(url.scheme_str(), Some("http" | "https")) || authority.host().is_empty() {
+        return Err(UrlError::NotHttp);
     }
+    if authority.as_str().contains('@') {
+        return Err(UrlError::HasLogin);
+    }
+    // `Uri` accepts `host:99999`, and then reports no port.
+    let has_text_after_host = authority.as_str() != authority.host();
+    if has_text_after_host && authority.port().is_none() {
+        return Err(UrlError::InvalidPort);
+    }
+    Ok(url)
 }
 
-/// Makes one line of text that mentions no user of a chat, and cannot leave a code span. Slack and Mattermost share no way to
-/// escape characters, so similar ones take their places. JSON has nothing to escape in the result.
-pub(crate) fn inert(text: &str, max_bytes: usize) -> String {
+/// Turns untrusted text, such as the error of a task, into one line for a chat. The line has no passwords of URLs, cannot
+/// notify people (`@all`, `<!channel>`), and cannot close the backticks around a message. It is cut after `max_bytes`.
+///
+/// Slack and Mattermost share no way to escape characters, so similar ones take their places. JSON has nothing to escape in
+/// the result, which keeps the size of a stored message predictable.
+pub(crate) fn sanitize(text: &str, max_bytes: usize) -> String {
     let mut line = String::new();
     for letter in without_passwords(text).chars() {
         if line.len() >= max_bytes {

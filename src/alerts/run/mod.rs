@@ -1,28 +1,39 @@
-//! The loop on the leader: observes the cluster, stores the records, and sends what is due.
+//! The loop that sends alerts while this master leads the cluster.
+//!
+//! A *receiver* is a webhook. Its *record* has the messages that wait for it, and its *outbox* decides when to send them.
+//! Receivers and records are stored as encrypted secrets in the replicated state, where the next leader finds them.
+//!
+//! Each round, `Alerts::check` reads the receivers, observes the cluster, and starts the requests that are due. Until the
+//! next round, `Alerts::finish_request` takes their outcomes. No failure ends the loop: it is logged as a [`Warning`], and
+//! the next round tries again.
 
+#[cfg(test)]
+mod tests;
 mod webhook;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_api::ingress::IngressState;
 use mesita_api::interfaces::cluster::ClusterStatus;
-use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
+use mesita_api::marathon::{MarathonError, SecretRequest};
 use mesita_api::secrets::SecretValue;
-use mesita_base::time::{Clock, Now};
-use mesita_crypto::secrets::SecretKeys;
+use mesita_base::time::{Clock, Mono, Now};
+use mesita_crypto::secrets::{CipherError, SecretKeys};
 use mesita_definitions::{SealedSecret, State};
-use serde_json::{Value, json};
-use tokio::task::JoinSet;
+use mesita_messages::services::ServiceSummary;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::core::incidents::{Incidents, Observation};
 use crate::core::outbox::{Failure, Outbox, Record};
 use crate::core::receiver::{Format, MAX_RECEIVERS, RECEIVERS, RECORDS, Receiver};
 
-/// Interval between observations, and between the messages to a receiver. Slack takes one in a second.
+/// Interval between observations, and between the messages to a receiver. Slack accepts one message per second.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Time in which the master must answer. The loop then goes on without the answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,122 +46,305 @@ pub trait Cluster: Send + Sync {
     /// The replicated state of the services, with the secrets.
     fn state(&self) -> Arc<State>;
 
-    /// What the ingress serves.
+    /// The routes and certificates of the ingress, which is the HTTPS proxy of the cluster.
     fn ingress(&self) -> Arc<IngressState>;
 
     /// The status with all nodes. `None` unless a majority confirms that this master leads.
     async fn status(&self) -> Option<ClusterStatus>;
 
-    /// Asks the service framework.
-    async fn call(&self, request: Request) -> Result<Response, MarathonError>;
+    /// The state of every service.
+    async fn services(&self) -> Result<Vec<ServiceSummary>, MarathonError>;
+
+    /// Sets or removes a secret.
+    async fn change_secret(&self, request: SecretRequest) -> Result<(), MarathonError>;
 }
+
+/// A failure of the alerts themselves.
+#[derive(Debug, thiserror::Error)]
+enum Warning {
+    #[error("the receiver {name} gets no alerts, because the secret {secret} cannot be read: {error}")]
+    UnreadableSecret { name: String, secret: String, error: SecretError },
+    #[error("the receiver {name} gets no alerts, because there are more than {MAX_RECEIVERS} receivers")]
+    TooManyReceivers { name: String },
+    #[error(
+        "the record of the receiver {name} cannot be read, and begins anew; alerts may be lost or repeated"
+    )]
+    DamagedRecord { name: String },
+    #[error("alerts pause, because no majority of the masters confirms that this one leads")]
+    UnconfirmedLeadership,
+    #[error("alerts cannot tell whether services are down: {0}")]
+    NoServices(MarathonError),
+    #[error("alerts cannot update the secret {secret}: {error}")]
+    NotStored { secret: String, error: MarathonError },
+}
+
+/// Why a secret cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum SecretError {
+    #[error("this master lacks its key")]
+    MissingKey,
+    #[error(transparent)]
+    Cipher(#[from] CipherError),
+    /// The error of the parser is left out, because it could quote the URL of a receiver.
+    #[error("this version does not know its format")]
+    Malformed,
+}
+
+/// Logs a warning once, and again only after a round without it.
+#[derive(Default)]
+struct WarningLog {
+    this_round: BTreeSet<String>,
+    last_round: BTreeSet<String>,
+}
+
+/// A receiver with the name that the user gave it.
+struct NamedReceiver {
+    name: String,
+    receiver: Receiver,
+}
+
+/// The name of the secret with the record of a receiver. It identifies the receiver in this module.
+type RecordName = String;
+
+/// How the task of a request has ended: with the receiver's answer, or with a panic.
+type FinishedRequest = Result<(task::Id, Result<(), Failure>), JoinError>;
 
 struct Alerts<'a> {
     cluster: &'a dyn Cluster,
     keys: &'a SecretKeys,
     incidents: Incidents,
-    /// By the secrets of their records.
-    outboxes: BTreeMap<String, Outbox>,
-    requests: JoinSet<(String, Option<Failure>)>,
+    outboxes: BTreeMap<RecordName, Outbox>,
+    /// The requests in flight, at most one for each receiver.
+    requests: JoinSet<Result<(), Failure>>,
+    /// The receiver of each of these requests.
+    request_receivers: BTreeMap<task::Id, RecordName>,
+    warnings: WarningLog,
 }
 
-/// Sends the alerts of one term. Drop the future at its end.
+/// Sends alerts, and never returns. Drop the future when the master stops leading; that aborts the requests in flight.
 pub async fn run(cluster: &dyn Cluster, keys: &SecretKeys, clock: &dyn Clock) {
-    let (incidents, outboxes, requests) = Default::default();
-    let mut alerts = Alerts { cluster, keys, incidents, outboxes, requests };
+    let mut alerts = Alerts::new(cluster, keys);
     loop {
         alerts.check(clock.now()).await;
         let next_check = Instant::now() + CHECK_INTERVAL;
-        while let Ok(Some(Ok((secret, failure)))) = timeout_at(next_check, alerts.requests.join_next()).await
-        {
-            let Some(outbox) = alerts.outboxes.get_mut(&secret) else { continue };
-            outbox.finish(failure, clock.now().mono);
-            alerts.store(&secret).await;
+        while let Ok(Some(finished)) = timeout_at(next_check, alerts.requests.join_next_with_id()).await {
+            alerts.finish_request(finished, clock.now().mono).await;
         }
         sleep_until(next_check).await;
     }
 }
 
-impl Alerts<'_> {
+impl WarningLog {
+    fn begin_round(&mut self) {
+        self.last_round = std::mem::take(&mut self.this_round);
+    }
+
+    fn report(&mut self, warning: Warning) {
+        let text = warning.to_string();
+        if !self.last_round.contains(&text) && !self.this_round.contains(&text) {
+            tracing::warn!("{text}");
+        }
+        self.this_round.insert(text);
+    }
+}
+
+impl<'a> Alerts<'a> {
+    fn new(cluster: &'a dyn Cluster, keys: &'a SecretKeys) -> Self {
+        Self {
+            cluster,
+            keys,
+            incidents: Incidents::default(),
+            outboxes: BTreeMap::new(),
+            requests: JoinSet::new(),
+            request_receivers: BTreeMap::new(),
+            warnings: WarningLog::default(),
+        }
+    }
+
+    /// Runs one round.
     async fn check(&mut self, now: Now) {
-        let receivers = self.receivers().await;
+        self.warnings.begin_round();
+        let state = self.cluster.state();
+        let receivers = self.read_receivers(&state);
+        self.forget_removed_receivers(&receivers, &state).await;
         if receivers.is_empty() {
+            // Without receivers, the loop does not observe the cluster, so what it has seen becomes outdated.
             self.incidents = Incidents::default();
             return;
         }
         // A leader that is cut off must send no heartbeat, and leave the messages to its successor.
-        let Ok(Some(status)) = timeout(CALL_TIMEOUT, self.cluster.status()).await else { return };
-        let summaries = self.call(Request::ServiceSummaries).await;
-        let (state, mut observation) = (self.cluster.state(), Observation::default());
-        observation.add_machines(&status);
-        observation.add_records(&state);
-        observation.add_services(&summaries, &state);
-        observation.add_certificates(&self.cluster.ingress().certificates, now.wall);
+        let Ok(Some(status)) = timeout(CALL_TIMEOUT, self.cluster.status()).await else {
+            self.warnings.report(Warning::UnconfirmedLeadership);
+            return;
+        };
+        let observation = self.observe(&status, now).await;
         self.incidents.update(observation, now.mono);
-        for (secret, (name, receiver)) in receivers {
-            let Some(stored) = self.stored(&secret) else { continue };
-            let outbox = self.outboxes.entry(secret.clone()).or_insert_with(|| Outbox::new(stored));
-            if receiver.format != Format::Heartbeat {
-                outbox.announce(&self.incidents, now.wall);
-            }
-            let (text, known) = (outbox.next_request(&receiver, now.mono), outbox.record().failure.clone());
-            // The message goes out even if this fails: a master with a full disk stores nothing, and must say so.
-            self.store(&secret).await;
-            let Some(text) = text.map(|text| format!("[{name}] {text}")) else { continue };
-            self.requests.spawn(async move {
-                let failure = webhook::send(&receiver, text, WEBHOOK_TIMEOUT).await.err();
-                if let Some(new) = failure.as_ref().filter(|new| known.as_ref() != Some(&new.reason)) {
-                    tracing::warn!("alerts do not reach the receiver {name}: {}", new.reason);
-                }
-                (secret, failure)
-            });
+        for (record_name, receiver) in receivers {
+            self.notify(record_name, receiver, now).await;
         }
     }
 
-    /// The receivers with their names, by the secrets of their records. Also cleans up after removed ones.
-    async fn receivers(&mut self) -> BTreeMap<String, (String, Receiver)> {
-        let (state, mut receivers, mut knows_all) = (self.cluster.state(), BTreeMap::new(), true);
+    /// Lists what is wrong in the cluster now.
+    async fn observe(&mut self, status: &ClusterStatus, now: Now) -> Observation {
+        let services = in_time(self.cluster.services()).await;
+        let state = self.cluster.state();
+        let mut observation = Observation::default();
+        observation.add_machines(status);
+        observation.add_records(&state);
+        observation.add_certificates(&self.cluster.ingress().certificates, now.wall);
+        match services {
+            Ok(services) => observation.add_services(&services, &state),
+            Err(error) => {
+                observation.lacks_services = true;
+                self.warnings.report(Warning::NoServices(error));
+            }
+        }
+        observation
+    }
+
+    /// Queues the new messages for a receiver, stores its record, and starts the request that is due, if any.
+    async fn notify(&mut self, record_name: RecordName, named: NamedReceiver, now: Now) {
+        let NamedReceiver { name, receiver } = named;
+        let stored = match self.stored_record(&record_name) {
+            Ok(record) => record,
+            // The key may still arrive from another master, so the record must stay as it is.
+            Err(error @ SecretError::MissingKey) => {
+                self.warnings.report(Warning::UnreadableSecret { name, secret: record_name, error });
+                return;
+            }
+            Err(SecretError::Cipher(_) | SecretError::Malformed) => {
+                self.warnings.report(Warning::DamagedRecord { name: name.clone() });
+                Record::default()
+            }
+        };
+        let outbox = self.outboxes.entry(record_name.clone()).or_insert_with(|| Outbox::new(stored));
+        if receiver.format != Format::Heartbeat {
+            outbox.announce(&self.incidents, now.wall);
+        }
+        let text = outbox.next_request(&receiver, now.mono);
+        let previous_failure = outbox.record().failure.clone();
+        // The message goes out even if this fails: a master with a full disk stores nothing, and must say so.
+        self.store_record(&record_name).await;
+        let Some(text) = text else { return };
+        let request = self.requests.spawn(async move {
+            let outcome = webhook::send(&receiver, format!("[{name}] {text}"), WEBHOOK_TIMEOUT).await;
+            if let Err(failure) = &outcome
+                && previous_failure.as_ref() != Some(&failure.reason)
+            {
+                tracing::warn!("alerts do not reach the receiver {name}: {}", failure.reason);
+            }
+            outcome
+        });
+        self.request_receivers.insert(request.id(), record_name);
+    }
+
+    /// Passes the outcome of a request to its outbox, which sends nothing else until then.
+    async fn finish_request(&mut self, finished: FinishedRequest, now: Mono) {
+        let (id, outcome) = match finished {
+            Ok(finished) => finished,
+            Err(panic) => {
+                let reason = "the request has crashed; the log of the leader says more".to_owned();
+                (panic.id(), Err(Failure { reason, counts_as_attempt: true }))
+            }
+        };
+        // A user may have removed the receiver meanwhile.
+        if let Some(record_name) = self.request_receivers.remove(&id)
+            && let Some(outbox) = self.outboxes.get_mut(&record_name)
+        {
+            outbox.finish(outcome, now);
+            self.store_record(&record_name).await;
+        }
+    }
+
+    /// Reads the receivers from the secrets. Warns of each one that it leaves out.
+    fn read_receivers(&mut self, state: &State) -> BTreeMap<RecordName, NamedReceiver> {
+        let mut receivers = BTreeMap::new();
         for secret in state.secrets().iter() {
             let Some(name) = secret.name.strip_prefix(RECEIVERS) else { continue };
-            let read = self.open(secret).and_then(|value| serde_json::from_slice::<Receiver>(&value).ok());
-            let read = read.filter(|_| receivers.len() < MAX_RECEIVERS);
-            knows_all &= read.is_some();
-            receivers.extend(read.map(|receiver| (receiver.record_secret(), (name.to_owned(), receiver))));
-        }
-        self.outboxes.retain(|secret, _| receivers.contains_key(secret));
-        let is_orphan =
-            |name: &&String| knows_all && name.starts_with(RECORDS) && !receivers.contains_key(*name);
-        let orphan = state.secrets().iter().map(|secret| &secret.name).find(is_orphan).cloned();
-        if let Some(name) = orphan {
-            self.call(Request::Secrets(SecretRequest::Remove { name, force: true })).await;
+            let name = name.to_owned();
+            if receivers.len() >= MAX_RECEIVERS {
+                self.warnings.report(Warning::TooManyReceivers { name });
+                continue;
+            }
+            match self.read_secret::<Receiver>(secret) {
+                Ok(receiver) => {
+                    receivers.insert(receiver.record_secret(), NamedReceiver { name, receiver });
+                }
+                Err(error) => {
+                    self.warnings.report(Warning::UnreadableSecret {
+                        name,
+                        secret: secret.name.clone(),
+                        error,
+                    });
+                }
+            }
         }
         receivers
     }
 
-    fn open(&self, secret: &SealedSecret) -> Option<Vec<u8>> {
-        self.keys.get(&secret.key_id)?.open(&secret.name, &secret.sealed).ok()
-    }
-
-    /// The record in the registry. `None` while this master lacks its key. One that is missing or damaged counts as empty.
-    fn stored(&self, secret: &str) -> Option<Record> {
-        let state = self.cluster.state();
-        let Some(sealed) = state.secrets().get(secret) else { return Some(Record::default()) };
-        Some(serde_json::from_slice(&self.open(sealed)?).unwrap_or_default())
-    }
-
-    /// Stores a record that differs from the one in the registry.
-    async fn store(&self, secret: &str) {
-        let record = self.outboxes.get(secret).map(Outbox::record);
-        if record != self.stored(secret).as_ref() {
-            let (name, value) = (secret.to_owned(), SecretValue::new(json!(record).to_string().into_bytes()));
-            let is_new = self.cluster.state().secrets().get(secret).is_none();
-            self.call(Request::Secrets(SecretRequest::Set { name, value, is_new })).await;
+    /// Drops the outboxes of receivers that are gone, and removes one of their stored records in each round.
+    async fn forget_removed_receivers(
+        &mut self,
+        receivers: &BTreeMap<RecordName, NamedReceiver>,
+        state: &State,
+    ) {
+        self.outboxes.retain(|record_name, _| receivers.contains_key(record_name));
+        let stored_receivers =
+            state.secrets().iter().filter(|secret| secret.name.starts_with(RECEIVERS)).count();
+        if receivers.len() < stored_receivers {
+            // Any record may belong to a receiver that was left out.
+            return;
+        }
+        let orphan = state
+            .secrets()
+            .iter()
+            .find(|secret| secret.name.starts_with(RECORDS) && !receivers.contains_key(&secret.name));
+        if let Some(orphan) = orphan {
+            let request = SecretRequest::Remove { name: orphan.name.clone(), force: true };
+            self.change_secret(&orphan.name, request).await;
         }
     }
 
-    /// Returns null after a failure. The next check asks again.
-    async fn call(&self, request: Request) -> Value {
-        let answer = timeout(CALL_TIMEOUT, self.cluster.call(request)).await;
-        answer.ok().and_then(Result::ok).map(|response| response.body).unwrap_or_default()
+    /// Decrypts a secret, and parses its JSON.
+    fn read_secret<T: DeserializeOwned>(&self, secret: &SealedSecret) -> Result<T, SecretError> {
+        let key = self.keys.get(&secret.key_id).ok_or(SecretError::MissingKey)?;
+        let json = key.open(&secret.name, &secret.sealed)?;
+        serde_json::from_slice(&json).map_err(|_| SecretError::Malformed)
+    }
+
+    /// The record in the replicated state. A new receiver has none yet, which is the same as an empty one.
+    fn stored_record(&self, record_name: &str) -> Result<Record, SecretError> {
+        match self.cluster.state().secrets().get(record_name) {
+            Some(secret) => self.read_secret(secret),
+            None => Ok(Record::default()),
+        }
+    }
+
+    /// Stores the record of an outbox, unless the replicated state has the same one. This also replaces a damaged record.
+    async fn store_record(&mut self, record_name: &str) {
+        let Some(record) = self.outboxes.get(record_name).map(Outbox::record) else { return };
+        if self.stored_record(record_name).is_ok_and(|stored| stored == *record) {
+            return;
+        }
+        let request = SecretRequest::Set {
+            name: record_name.to_owned(),
+            value: SecretValue::new(json!(record).to_string().into_bytes()),
+            is_new: self.cluster.state().secrets().get(record_name).is_none(),
+        };
+        self.change_secret(record_name, request).await;
+    }
+
+    async fn change_secret(&mut self, name: &str, request: SecretRequest) {
+        if let Err(error) = in_time(self.cluster.change_secret(request)).await {
+            self.warnings.report(Warning::NotStored { secret: name.to_owned(), error });
+        }
+    }
+}
+
+/// Waits at most [`CALL_TIMEOUT`] for an answer of the master.
+async fn in_time<T>(call: impl Future<Output = Result<T, MarathonError>>) -> Result<T, MarathonError> {
+    match timeout(CALL_TIMEOUT, call).await {
+        Ok(answer) => answer,
+        Err(_) => Err(MarathonError::Unavailable(format!("no answer within {} s", CALL_TIMEOUT.as_secs()))),
     }
 }

@@ -1,69 +1,95 @@
-//! Sends one request to a receiver.
+//! Sends one HTTP request to a receiver of alerts (a webhook), and judges the answer.
+//!
+//! The URL is a secret, and the reason of a failure is logged and shown to users. So no reason quotes the URL, or a response
+//! body that could echo it. Redirects are not followed. The caller retries, but gives a message up after some failures that
+//! count as attempts: those in which the receiver got the message, and did not ask to get it later.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Request, header};
+use hyper::body::Incoming;
+use hyper::{Request, Response, header};
 use mesita_base::text::root_cause;
 use mesita_crypto::proxy::{self, Matcher};
 use serde_json::json;
 
 use crate::core::outbox::Failure;
-use crate::core::receiver::{Format, Receiver, inert, parse_url};
+use crate::core::receiver::{Format, Receiver, parse_url, sanitize};
 
 /// Longer reasons of failures are cut.
 const MAX_REASON_BYTES: usize = 200;
 /// With these bodies and the status 200, healthchecks.io says that it has ignored a heartbeat.
 const IGNORED_HEARTBEATS: [&str; 2] = ["OK (not found)", "OK (rate limited)"];
-/// A longer body is none of these.
+/// Maximum size of a response body that is compared with those texts.
 const MAX_BODY_BYTES: usize = 64;
-/// Time in which such a body follows its status.
+/// How long to wait for that body after the status has arrived.
 const BODY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The statuses with which a server, or a proxy before it, asks for a later retry.
+const BUSY_STATUSES: [u16; 3] = [429, 502, 503];
 
-/// Follows no redirect, and repeats no body, which could have the URL.
+/// Sends `text`, or a heartbeat without it. The head of the response must arrive within `timeout`.
 pub(super) async fn send(receiver: &Receiver, text: String, timeout: Duration) -> Result<(), Failure> {
-    let fail = |reason: &str, counts| Failure { reason: inert(reason, MAX_REASON_BYTES), counts };
-    let url = parse_url(&receiver.url).map_err(|problem| fail(problem, false))?;
+    let url = parse_url(&receiver.url).map_err(|error| undelivered(&error.to_string()))?;
     let (method, media_type, body) = match receiver.format {
-        // A code span shows markup as it is.
+        // Within backticks, a chat does not interpret markup.
         Format::Json => ("POST", "application/json", json!({ "text": format!("`{text}`") }).to_string()),
         Format::Text => ("POST", "text/plain; charset=utf-8", text),
         Format::Heartbeat => ("GET", "text/plain", String::new()),
     };
     let request = Request::builder().method(method).uri(&url).header(header::CONTENT_TYPE, media_type);
     let request = request.header(header::CONTENT_LENGTH, body.len());
+    // The HTTP client reads the body only once it has a connection. From then on, the receiver may have got the message.
     let was_sent = Arc::new(AtomicBool::new(false));
-    let is_sent = Arc::clone(&was_sent);
-    let body = Full::from(body).map_err(|never| match never {}).map_frame(move |frame| {
-        is_sent.store(true, Ordering::Relaxed);
-        frame
+    let body = Full::from(body).map_err(|never| match never {}).map_frame({
+        let was_sent = Arc::clone(&was_sent);
+        move |frame| {
+            was_sent.store(true, Ordering::Relaxed);
+            frame
+        }
     });
-    let (request, proxy) = (request.body(body.boxed_unsync()), Matcher::from_env().intercept(&url));
-    let request = request.map_err(|error| fail(&error.to_string(), false))?;
+    let request = request.body(body.boxed_unsync()).map_err(|error| undelivered(&error.to_string()))?;
+    // The variables `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` apply.
+    let proxy = Matcher::from_env().intercept(&url);
     let reason = match tokio::time::timeout(timeout, Box::pin(proxy::send(request, proxy.as_ref()))).await {
-        Ok(Ok((response, _connection))) if response.status().is_success() => {
-            let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect();
-            // The status stands if the body is long, broken or late.
-            let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, body).await else { return Ok(()) };
-            let body = body.to_bytes();
-            return match IGNORED_HEARTBEATS.iter().find(|text| text.as_bytes() == body.trim_ascii()) {
-                Some(text) => {
-                    Err(fail(&format!("the server answered \"{text}\", so it has ignored the request"), true))
-                }
-                None => Ok(()),
-            };
-        }
-        Ok(Ok((response, _))) => {
-            let is_busy = [429, 502, 503].contains(&response.status().as_u16());
-            return Err(fail(&format!("the server answered {}", response.status()), !is_busy));
-        }
-        // Errors of TLS name the host, and some services have the secret there.
+        // The connection must stay open while the body is read.
+        Ok(Ok((response, _connection))) => return check_response(response).await,
+        // Errors of TLS name the host, and some services have the secret there. `parse_url` ensures that there is a host.
         Ok(Err(error)) => root_cause(&*error).to_string().replace(url.host().unwrap_or_default(), "***"),
         Err(_) => format!("the server did not answer within {} s", timeout.as_secs()),
     };
-    Err(fail(&reason, was_sent.load(Ordering::Relaxed)))
+    if was_sent.load(Ordering::Relaxed) { Err(failed_attempt(&reason)) } else { Err(undelivered(&reason)) }
+}
+
+/// Succeeds if the response confirms the request.
+async fn check_response(response: Response<Incoming>) -> Result<(), Failure> {
+    let status = response.status();
+    if !status.is_success() {
+        let reason = format!("the server answered {status}");
+        let is_busy = BUSY_STATUSES.contains(&status.as_u16());
+        return Err(if is_busy { undelivered(&reason) } else { failed_attempt(&reason) });
+    }
+    let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect();
+    // If the body is long, broken or late, the status alone confirms the request.
+    let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, body).await else { return Ok(()) };
+    let body = body.to_bytes();
+    match IGNORED_HEARTBEATS.iter().find(|text| text.as_bytes() == body.trim_ascii()) {
+        Some(text) => {
+            Err(failed_attempt(&format!("the server answered \"{text}\", so it has ignored the request")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The receiver has certainly not shown the message, and may take it later.
+fn undelivered(reason: &str) -> Failure {
+    Failure { reason: sanitize(reason, MAX_REASON_BYTES), counts_as_attempt: false }
+}
+
+/// The receiver has refused the message, or may have shown it without a confirmation.
+fn failed_attempt(reason: &str) -> Failure {
+    Failure { reason: sanitize(reason, MAX_REASON_BYTES), counts_as_attempt: true }
 }
 
 #[cfg(test)]
@@ -104,7 +130,7 @@ mod tests {
             };
             let (outcome, ()) = tokio::join!(post(listener.local_addr().unwrap(), NO_HURRY), server);
             assert!(!format!("{outcome:?}").contains("s3cret"), "{outcome:?}");
-            assert_eq!(outcome.err().map(|failure| failure.counts), counts, "{answer}");
+            assert_eq!(outcome.err().map(|failure| failure.counts_as_attempt), counts, "{answer}");
         }
     }
 
@@ -113,7 +139,7 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = socket.local_addr().unwrap();
-        assert!(!post(address, NO_HURRY).await.unwrap_err().counts);
+        assert!(!post(address, NO_HURRY).await.unwrap_err().counts_as_attempt);
         let _listener = socket.listen(1).unwrap();
         let failure = post(address, Duration::from_secs(1)).await.unwrap_err();
         assert_eq!(failure.reason, "the server did not answer within 1 s");

@@ -108,7 +108,7 @@ async fn add(
         say("Paste the URL, and press Enter:");
     }
     let url = url.or_else(|| std::io::stdin().lines().next()?.ok()).unwrap_or_default().trim().to_owned();
-    parse_url(&url).map_err(usage)?;
+    parse_url(&url).map_err(|error| usage(&error.to_string()))?;
     // Alerts came with the same version as copies. An earlier leader would store the receiver, and send nothing.
     OperationClient::new(cluster.target())?.check_has_copies().await?;
     let receiver = Receiver { id: rand::random(), url, format, tests: 0 };

@@ -85,12 +85,13 @@ impl ChangeQueue {
 #[cfg(test)]
 mod tests {
     use mesita_api::interfaces::Origin;
-    use mesita_api::marathon::{Request, Response};
+    use mesita_api::marathon::Request;
+    use mesita_messages::TypedResponse;
     use tokio::sync::oneshot;
 
     use super::*;
 
-    type Answer = oneshot::Receiver<Result<Response, MarathonError>>;
+    type Answer = oneshot::Receiver<Result<TypedResponse, MarathonError>>;
 
     fn ask(request: Request) -> (PendingRequest, Answer) {
         let (answer, answered) = oneshot::channel();

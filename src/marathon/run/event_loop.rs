@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use mesita_api::ApiError;
 use mesita_api::discovery::ReadinessReport;
 use mesita_api::interfaces::{EventStream, Origin, SchedulerApi, SubscriptionStream};
-use mesita_api::marathon::{MarathonError, Request, Response};
+use mesita_api::marathon::{MarathonError, Request};
 use mesita_api::metrics::MarathonMetrics;
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
@@ -20,6 +20,7 @@ use mesita_base::spawn::Shutdown;
 use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
 use mesita_definitions::{ProjectAccess, with_owners};
+use mesita_messages::TypedResponse;
 use mesita_registry::core::{
     COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_COPIES, RECORDS_OWNERS, RECORDS_PROJECTS,
     Reply, State as RegistryState,
@@ -30,7 +31,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::observers::Observers;
 use super::changes::ChangeQueue;
 use super::handle::MasterHandles;
-use super::prober::Prober;
+use super::prober::{ProbeError, Prober};
 use super::requests::{self, Answer, Confinement, Proposal, RequestContext};
 use super::secrets::add_values;
 use super::waiting_requests::WaitingRequests;
@@ -50,7 +51,7 @@ pub(super) struct PendingRequest {
     pub(super) is_confined: bool,
     /// The command with which the requested transfer loads a dump.
     pub(super) load: Option<String>,
-    pub(super) answer: AnswerSender<Response>,
+    pub(super) answer: AnswerSender<TypedResponse>,
 }
 
 /// What other modules ask the loop.
@@ -81,13 +82,13 @@ enum LoopEvent {
         /// Where the request comes from, if it has definitions of apps or changes a pod.
         posted: Option<Origin>,
         outcome: Result<mesita_definitions::Reply, MarathonError>,
-        answer: AnswerSender<Response>,
+        answer: AnswerSender<TypedResponse>,
     },
     Probed {
         task_id: String,
         index: usize,
         /// `None` if the response counts neither as success nor as failure.
-        result: Option<Result<(), String>>,
+        result: Option<Result<(), ProbeError>>,
     },
     /// An answer for the core.
     Input(Box<Input>),
@@ -343,7 +344,9 @@ impl ServiceLoop {
             LoopEvent::Probed { task_id, index, result } => {
                 term.waiting_requests.on_probed(&task_id);
                 match result {
-                    Some(result) => Input::Probed { task_id, index, result },
+                    Some(result) => {
+                        Input::Probed { task_id, index, result: result.map_err(|error| error.to_string()) }
+                    }
                     None => Input::ProbeIgnored { task_id, index },
                 }
             }
@@ -482,7 +485,8 @@ impl ServiceLoop {
                         let port = port.as_ref();
                         let response =
                             prober.check_readiness(&request, port, timeout, needs_body, ready_status);
-                        Some(Input::ReadinessChecked { task_id, response: response.await })
+                        let response = response.await.map_err(|error| error.to_string());
+                        Some(Input::ReadinessChecked { task_id, response })
                     });
                 }
             }

@@ -18,11 +18,14 @@ use mesita_api::migration::MigrationRequest;
 use mesita_api::projects::{ProjectChange, ProjectRequest, Receipt, Rollback};
 use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
+use mesita_base::future::BoxFuture;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
 use mesita_definitions::ProjectAccess;
 use mesita_definitions::Projects;
+use mesita_messages::services::{ServiceSummary, ShutdownProgress};
+use mesita_messages::{Document, ServiceStatusApi, TypedResponse};
 use mesita_registry::run::{Registry, run_while_leading};
 use serde_json::json;
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -114,10 +117,10 @@ impl Handle {
     }
 
     /// Hands the leadership over to another master.
-    async fn abdicate(&self) -> Result<Response, MarathonError> {
+    async fn abdicate(&self) -> Result<TypedResponse, MarathonError> {
         let refused = |reason: String| Err(MarathonError::Unavailable(reason));
         match self.registry.hand_over_in_time().await {
-            Ok(true) => Ok(Response::ok(json!({ "message": "Leadership abdicated" }))),
+            Ok(true) => Ok(TypedResponse::ok(Document::Message { message: "Leadership abdicated" })),
             Ok(false) => refused("this master leads on: no other one could take over".to_owned()),
             Err(error) => refused(format!("this master leads on: {error}")),
         }
@@ -175,7 +178,7 @@ impl Handle {
         request: ProjectRequest,
         origin: Origin,
         is_confined: bool,
-    ) -> Result<Response, MarathonError> {
+    ) -> Result<TypedResponse, MarathonError> {
         self.await_release(&request).await;
         let call = |request: ProjectRequest| {
             let request = Request::Projects(request);
@@ -211,7 +214,7 @@ impl Handle {
         let Some(warning) = warning else { return Ok(response) };
         let mut receipt = receipt_of(response)?;
         receipt.warnings.push(warning);
-        Ok(Response::ok(json!(receipt)))
+        Ok(TypedResponse::ok(Document::Receipt(receipt)))
     }
 
     async fn answer(
@@ -220,7 +223,7 @@ impl Handle {
         load: Option<String>,
         principal: Principal,
         origin: Origin,
-    ) -> Result<Response, MarathonError> {
+    ) -> Result<TypedResponse, MarathonError> {
         self.confirm_leadership().await?;
         if request == Request::Abdicate {
             return self.abdicate().await;
@@ -246,16 +249,46 @@ impl Handle {
             .ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, load, answer }))
             .await?;
         let Some(workers) = self.workers.as_deref().filter(|_| is_plan) else { return Ok(response) };
-        let mut plan = serde_json::from_value(response.body)
-            .map_err(|error| MarathonError::Unavailable(error.to_string()))?;
+        let Document::Operation(plan) = response.document else { return Err(wrong_answer()) };
+        let mut plan =
+            serde_json::from_value(plan).map_err(|error| MarathonError::Unavailable(error.to_string()))?;
         super::estimates::add_sizes(&mut plan, workers).await;
-        Ok(Response::ok(json!(plan)))
+        Ok(TypedResponse::ok(Document::Operation(json!(plan))))
     }
 }
 
 /// Reads the loop's answer to the change of a project.
-fn receipt_of(response: Response) -> Result<Receipt, MarathonError> {
-    serde_json::from_value(response.body).map_err(|error| MarathonError::Unavailable(error.to_string()))
+fn receipt_of(response: TypedResponse) -> Result<Box<Receipt>, MarathonError> {
+    match response.document {
+        Document::Receipt(receipt) => Ok(receipt),
+        _ => Err(wrong_answer()),
+    }
+}
+
+/// The error for a bug: the loop has answered with the document of another request.
+fn wrong_answer() -> MarathonError {
+    MarathonError::Unavailable("the answer of the service framework does not fit the request".to_owned())
+}
+
+impl ServiceStatusApi for Handle {
+    fn service_summaries(&self) -> BoxFuture<'_, Result<Vec<ServiceSummary>, MarathonError>> {
+        Box::pin(async {
+            match self.answer(Request::ServiceSummaries, None, None, Origin::default()).await?.document {
+                Document::Summaries { services } => Ok(services),
+                _ => Err(wrong_answer()),
+            }
+        })
+    }
+
+    fn end_all(&self) -> BoxFuture<'_, Result<Option<ShutdownProgress>, MarathonError>> {
+        Box::pin(async {
+            match self.answer(Request::EndAll, None, None, Origin::default()).await?.document {
+                Document::ShutdownProgress(progress) => Ok(Some(progress)),
+                Document::Empty => Ok(None),
+                _ => Err(wrong_answer()),
+            }
+        })
+    }
 }
 
 #[async_trait]
@@ -267,15 +300,15 @@ impl MarathonApi for Handle {
         origin: Origin,
     ) -> Result<Response, MarathonError> {
         let Some(project) = origin.project.clone() else {
-            return self.answer(request, None, principal, origin).await;
+            return self.answer(request, None, principal, origin).await.map(TypedResponse::render);
         };
         let access = || ProjectAccess::new(&project, self.registry.view().service());
         let listing = check_request(&request, &access())?;
         let mut response = self.answer(request, None, principal, origin).await?;
         if let Some(listing) = listing {
-            hide_others(&mut response.body, &listing, &access());
+            hide_others(&mut response.document, &listing, &access())?;
         }
-        Ok(response)
+        Ok(response.render())
     }
 
     async fn call_with_load(
@@ -288,7 +321,7 @@ impl MarathonApi for Handle {
         if let Some(project) = &origin.project {
             check_request(&request, &ProjectAccess::new(project, self.registry.view().service()))?;
         }
-        self.answer(request, Some(load), principal, origin).await
+        self.answer(request, Some(load), principal, origin).await.map(TypedResponse::render)
     }
 
     async fn events(&self, types: Vec<String>, client: IpAddr) -> Result<EventStream, MarathonError> {

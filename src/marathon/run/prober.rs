@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::header;
 use mesita_api::discovery::TaskPort;
 use mesita_api::interfaces::{TaskConnection, TaskNetwork};
+use mesita_crypto::CheckError;
 use mesita_crypto::http_check::{self, CheckResponse};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -31,6 +32,25 @@ const MAX_BODY_BYTES: usize = 16 * 1024;
 const CONTAINER_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest time that Docker's port proxy takes to close a connection that it cannot forward.
 const PROXY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Why a task has failed a check.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeError {
+    #[error("{address}: {error}")]
+    Connect { address: String, error: io::Error },
+    #[error(
+        "{address}: the port is mapped, but nothing listens in the container; is the containerPort right, and does the program listen on 0.0.0.0?"
+    )]
+    OnlyProxyListens { address: String },
+    #[error(transparent)]
+    Request(#[from] CheckError),
+    #[error("HTTP status {status} from {url}")]
+    Status { status: u16, url: String },
+    #[error("the response broke off: {0}")]
+    BrokenBody(hyper::Error),
+    #[error("no answer within {} s", .0.as_secs_f64())]
+    Timeout(Duration),
+}
 
 /// Runs health checks.
 #[derive(Clone, Debug)]
@@ -65,7 +85,7 @@ impl Prober {
         target: &ProbeTarget,
         port: Option<&TaskPort>,
         timeout: Duration,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), ProbeError>> {
         let Self::Network(prober) = self else { return Some(Ok(())) };
         let _permit = prober.permits.acquire().await;
         let work = async {
@@ -80,7 +100,7 @@ impl Prober {
                 ProbeTarget::Http { request, ignores_informational } => {
                     let status = prober.get(request, port).await?.response.status().as_u16();
                     match http_health(status, *ignores_informational) {
-                        Some(false) => Err(format!("HTTP status {status} from {}", url(request))),
+                        Some(false) => Err(ProbeError::Status { status, url: url(request) }),
                         Some(true) => Ok(Some(())),
                         None => Ok(None),
                     }
@@ -98,7 +118,7 @@ impl Prober {
         timeout: Duration,
         needs_body: bool,
         ready_status: u16,
-    ) -> Result<HttpResponse, String> {
+    ) -> Result<HttpResponse, ProbeError> {
         let Self::Network(prober) = self else { return Ok(HttpResponse::empty(ready_status)) };
         let _permit = prober.permits.acquire().await;
         let work = async {
@@ -124,8 +144,8 @@ pub struct NetworkProber {
 
 impl NetworkProber {
     /// Connects to a port of a task, which has this address.
-    async fn connect(&self, address: &str, port: Option<&TaskPort>) -> Result<TaskConnection, String> {
-        let failed = |error: io::Error| format!("{address}: {error}");
+    async fn connect(&self, address: &str, port: Option<&TaskPort>) -> Result<TaskConnection, ProbeError> {
+        let failed = |error: io::Error| ProbeError::Connect { address: address.to_owned(), error };
         for network in [&self.containers, &self.tasks] {
             if let (Some(network), Some(port)) = (network, port)
                 && let Some(connected) = network.connect_to_task(port).await
@@ -150,12 +170,8 @@ impl NetworkProber {
         address: &str,
         container: &str,
         port: Option<&TaskPort>,
-    ) -> Result<(), String> {
-        let silent = || {
-            format!(
-                "{address}: the port is mapped, but nothing listens in the container; is the containerPort right, and does the program listen on 0.0.0.0?"
-            )
-        };
+    ) -> Result<(), ProbeError> {
+        let silent = || ProbeError::OnlyProxyListens { address: address.to_owned() };
         if connection.is_own_machine {
             match self.connect_to_container(container, port).await {
                 Ok(()) => return Ok(()),
@@ -184,21 +200,22 @@ impl NetworkProber {
         tokio::time::timeout(CONTAINER_CONNECT_TIMEOUT, TcpStream::connect(address)).await?.map(drop)
     }
 
-    async fn get(&self, request: &HttpRequest, port: Option<&TaskPort>) -> Result<CheckResponse, String> {
+    async fn get(&self, request: &HttpRequest, port: Option<&TaskPort>) -> Result<CheckResponse, ProbeError> {
         let connection = self.connect(&request.address, port).await?;
         http_check::get(connection.stream, request.uses_tls, &request.address, &request.path)
             .await
-            .map_err(|error| error.to_string())
+            .map_err(ProbeError::Request)
     }
 }
 
 /// Runs a check for at most this time.
-async fn in_time<T>(timeout: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn in_time<T>(
+    timeout: Duration,
+    work: impl Future<Output = Result<T, ProbeError>>,
+) -> Result<T, ProbeError> {
     // With a timeout of zero, no check could succeed.
     let timeout = if timeout.is_zero() { Duration::from_secs(1) } else { timeout };
-    tokio::time::timeout(timeout, work)
-        .await
-        .unwrap_or_else(|_| Err(format!("no answer within {} s", timeout.as_secs_f64())))
+    tokio::time::timeout(timeout, work).await.map_err(|_| ProbeError::Timeout(timeout))?
 }
 
 fn url(request: &HttpRequest) -> String {
@@ -207,12 +224,12 @@ fn url(request: &HttpRequest) -> String {
 }
 
 /// Reads the first [`MAX_BODY_BYTES`] of a body.
-async fn beginning(body: &mut Incoming) -> Result<String, String> {
+async fn beginning(body: &mut Incoming) -> Result<String, ProbeError> {
     let mut bytes = Vec::new();
     while bytes.len() < MAX_BODY_BYTES
         && let Some(frame) = body.frame().await
     {
-        let frame = frame.map_err(|error| format!("the response broke off: {error}"))?;
+        let frame = frame.map_err(ProbeError::BrokenBody)?;
         // Other frames are trailers.
         if let Ok(data) = frame.into_data() {
             bytes.extend_from_slice(&data);
@@ -252,7 +269,11 @@ mod tests {
         let closed = TcpListener::bind("127.0.0.2:0").await.expect("a port").local_addr().expect("bound");
         let check = async |address: &str, container: Option<String>| {
             let target = ProbeTarget::Tcp { address: address.to_owned(), container };
-            Prober::network(None).run(&target, None, Duration::from_secs(20)).await.expect("a result")
+            Prober::network(None)
+                .run(&target, None, Duration::from_secs(20))
+                .await
+                .expect("a result")
+                .map_err(|error| error.to_string())
         };
         assert_eq!(check(&proxy, Some(task.clone())).await, Ok(()));
         let problem = check(&proxy, Some(closed.to_string())).await.expect_err("nothing listens");
@@ -300,7 +321,9 @@ mod tests {
         }
         let target = ProbeTarget::Http { request, ignores_informational: false };
         let found = prober.run(&target, None, Duration::from_secs(20)).await.expect("a result");
-        assert!(found.expect_err("unhealthy").starts_with("HTTP status 503 from http://127.0.0.1:"));
+        assert!(
+            found.expect_err("unhealthy").to_string().starts_with("HTTP status 503 from http://127.0.0.1:")
+        );
     }
 
     /// Leads to one task of another node.

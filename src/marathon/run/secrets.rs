@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesita_api::marathon::{MarathonError, Response, SecretRequest};
+use mesita_api::marathon::{MarathonError, SecretRequest};
 use mesita_api::secrets::{MAX_SECRET_BYTES, SecretValue, secrets_of, with_value};
 use mesita_api::v1::{self, scheduler};
 use mesita_crypto::secrets::{CipherError, SecretKey, SecretKeys};
 use mesita_definitions::{Secrets, check_secret_name};
+use mesita_messages::{Document, TypedResponse};
 use mesita_registry::run::Registry;
-use serde_json::json;
 
 use super::requests::{check_version, no_secret};
 
@@ -28,19 +28,20 @@ pub(super) struct SecretStore {
 
 impl SecretStore {
     /// The names of the secrets below a folder.
-    pub(super) fn list(&self, folder: &str) -> Response {
+    pub(super) fn list(&self, folder: &str) -> TypedResponse {
         let view = self.registry.view();
-        Response::ok(json!({ "array": names_below(view.service().secrets(), folder) }))
+        let names = names_below(view.service().secrets(), folder).into_iter().map(str::to_owned);
+        TypedResponse::ok(Document::SecretNames { names: names.collect() })
     }
 
     /// The value of a secret: `value`, or `base64` if it is no text.
-    pub(super) fn show(&self, name: &str) -> Result<Response, MarathonError> {
+    pub(super) fn show(&self, name: &str) -> Result<TypedResponse, MarathonError> {
         let value = open(self.registry.view().service().secrets(), &self.keys, name)?;
         let body = match std::str::from_utf8(value.bytes()) {
-            Ok(text) => json!({ "value": text }),
-            Err(_) => json!({ "base64": STANDARD.encode(value.bytes()) }),
+            Ok(text) => Document::TextSecret { value: text.to_owned() },
+            Err(_) => Document::BinarySecret { base64: STANDARD.encode(value.bytes()) },
         };
-        Ok(Response::ok(body))
+        Ok(TypedResponse::ok(body))
     }
 
     /// Turns a request with a value into one with the encrypted value, which the event loop handles.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use mesita_messages::services::ServiceSummary;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -22,7 +23,7 @@ pub(super) struct ClusterView {
     /// Parts that are sent as a whole, by name.
     pub(super) parts: BTreeMap<&'static str, Value>,
     /// The services by id.
-    pub(super) services: BTreeMap<String, Value>,
+    pub(super) services: BTreeMap<String, ServiceSummary>,
 }
 
 /// The open pages and what they know.
@@ -94,7 +95,7 @@ fn changes(before: &ClusterView, after: &ClusterView) -> Vec<Bytes> {
     let parts = after.parts.iter().filter(|(name, part)| before.parts.get(*name) != Some(*part));
     let mut messages: Vec<Bytes> = parts.map(|(name, part)| line(&json!({ (*name): part }))).collect();
     let changed = after.services.iter().filter(|(id, service)| before.services.get(*id) != Some(*service));
-    let changed: Vec<&Value> = changed.map(|(_, service)| service).collect();
+    let changed: Vec<&ServiceSummary> = changed.map(|(_, service)| service).collect();
     let services = changed.chunks(MAX_SERVICES_PER_MESSAGE).map(|some| line(&json!({ "services": some })));
     messages.extend(services);
     let removed: Vec<&String> =
@@ -109,9 +110,12 @@ fn changes(before: &ClusterView, after: &ClusterView) -> Vec<Bytes> {
 mod tests {
     use super::*;
 
+    fn summary(id: &str, running: u32) -> ServiceSummary {
+        ServiceSummary { id: id.to_owned(), running: running.into(), ..ServiceSummary::default() }
+    }
+
     fn view(tasks: u32, services: &[(&str, u32)]) -> ClusterView {
-        let service =
-            |(id, running): &(&str, u32)| ((*id).to_owned(), json!({ "id": id, "running": running }));
+        let service = |(id, running): &(&str, u32)| ((*id).to_owned(), summary(id, *running));
         ClusterView {
             parts: BTreeMap::from([("overview", json!({ "tasks": tasks }))]),
             services: services.iter().map(service).collect(),
@@ -133,7 +137,7 @@ mod tests {
         assert!(feed.update(view(1, &[("/a", 1), ("/b", 0)])));
         let state = [
             json!({ "overview": { "tasks": 1 } }),
-            json!({ "services": [{ "id": "/a", "running": 1 }, { "id": "/b", "running": 0 }] }),
+            json!({ "services": [summary("/a", 1), summary("/b", 0)] }),
         ];
         assert_eq!(received(&mut messages), state);
         let (later, _second) = feed.open();
@@ -143,7 +147,7 @@ mod tests {
         assert!(!feed.update(view(1, &[("/a", 1), ("/b", 0)])), "nothing changed");
         assert_eq!(received(&mut messages), Vec::<Value>::new());
         feed.update(view(1, &[("/b", 2)]));
-        let changes = [json!({ "services": [{ "id": "/b", "running": 2 }] }), json!({ "removed": ["/a"] })];
+        let changes = [json!({ "services": [summary("/b", 2)] }), json!({ "removed": ["/a"] })];
         assert_eq!(received(&mut messages), changes);
     }
 
@@ -183,7 +187,7 @@ mod tests {
     fn many_services_come_in_several_messages_and_do_not_cut_off_a_page() {
         let mut present = view(1, &[]);
         for number in 0..=MAX_SERVICES_PER_MESSAGE * MAX_WAITING_UPDATES {
-            present.services.insert(format!("/{number}"), json!({}));
+            present.services.insert(format!("/{number}"), ServiceSummary::default());
         }
         let mut feed = Feed::default();
         let (_, mut messages) = feed.open();

@@ -10,10 +10,11 @@ use futures_util::{StreamExt as _, TryFutureExt as _};
 use mesita_api::ApiError;
 use mesita_api::documents::Document;
 use mesita_api::interfaces::cluster::{ClusterApi, ClusterStatus, NodeSelection};
-use mesita_api::interfaces::{FaultApi, MarathonApi, OperatorApi};
-use mesita_api::marathon::{MarathonError, Request};
+use mesita_api::interfaces::{FaultApi, OperatorApi};
+use mesita_api::marathon::MarathonError;
 use mesita_api::page::PageDocument;
 use mesita_base::spawn::Shutdown;
+use mesita_messages::ServiceStatusApi;
 use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -73,7 +74,7 @@ fn steady(mut status: ClusterStatus) -> Result<Value, serde_json::Error> {
 #[derive(Clone)]
 pub struct Page {
     pub(super) operator: Arc<dyn OperatorApi>,
-    marathon: Arc<dyn MarathonApi>,
+    services: Arc<dyn ServiceStatusApi>,
     cluster: Arc<dyn ClusterApi>,
     /// `None` if the cluster takes no faults.
     faults: Option<Arc<dyn FaultApi>>,
@@ -86,10 +87,10 @@ impl Page {
     /// Creates the page. It shows what these interfaces say of the cluster.
     pub fn new(
         operator: Arc<dyn OperatorApi>,
-        marathon: Arc<dyn MarathonApi>,
+        services: Arc<dyn ServiceStatusApi>,
         cluster: Arc<dyn ClusterApi>,
     ) -> Self {
-        Self { operator, marathon, cluster, faults: None, feed: Arc::default(), opened: Arc::default() }
+        Self { operator, services, cluster, faults: None, feed: Arc::default(), opened: Arc::default() }
     }
 
     /// Also shows the faults of a cluster that takes them.
@@ -158,25 +159,20 @@ impl Page {
     /// The present state of the cluster.
     async fn look(&self) -> Result<ClusterView, ApiError> {
         let overview = self.operator.read(Document::Page(PageDocument::Overview), None);
-        let services = self.marathon.call(Request::ServiceSummaries, None).map_err(unavailable);
+        let services = self.services.service_summaries().map_err(unavailable);
         // The page itself asks for the nodes that a person looks at.
         let cluster = self.cluster.status(NodeSelection::NONE);
-        let (overview, mut services, cluster) = tokio::try_join!(overview, services, cluster)?;
+        let (overview, services, cluster) = tokio::try_join!(overview, services, cluster)?;
         let invalid = |error: serde_json::Error| ApiError::Internal(error.to_string());
         let overview: Value = serde_json::from_slice(&overview.concat()).map_err(invalid)?;
         let cluster = steady(cluster).map_err(invalid)?;
-        let services = match services.body["services"].take() {
-            Value::Array(services) => services,
-            _ => Vec::new(),
-        };
-        let id = |service: &Value| service["id"].as_str().unwrap_or_default().to_owned();
         let mut parts = BTreeMap::from([("overview", overview), ("cluster", cluster)]);
         if let Some(faults) = &self.faults {
             parts.insert("faults", serde_json::to_value(faults.list().await?).map_err(invalid)?);
         }
         Ok(ClusterView {
             parts,
-            services: services.into_iter().map(|service| (id(&service), service)).collect(),
+            services: services.into_iter().map(|service| (service.id.clone(), service)).collect(),
         })
     }
 }

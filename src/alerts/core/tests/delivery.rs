@@ -3,7 +3,7 @@ use mesita_api::secrets::MAX_SECRET_BYTES;
 use super::*;
 use crate::core::incidents::Kind;
 use crate::core::outbox::{MAX_ATTEMPTS, MAX_NAMED_INCIDENTS, MAX_QUEUED_MESSAGES};
-use crate::core::receiver::{inert, parse_url};
+use crate::core::receiver::{parse_url, sanitize};
 
 fn job_fails(seen: &mut Observation) {
     seen.add(Kind::Job, "a", "exit 1");
@@ -38,8 +38,7 @@ fn a_new_leader_ends_nothing_that_it_cannot_know_yet() {
 fn a_service_stays_down_while_its_framework_is_silent() {
     let mut leader = Leader::first();
     assert_eq!(leader.run(100, service_is_down).len(), 1);
-    let state = mesita_definitions::State::default();
-    assert_eq!(leader.run(500, |seen| seen.add_services(&serde_json::Value::Null, &state)), [""; 0]);
+    assert_eq!(leader.run(500, |seen| seen.lacks_services = true), [""; 0]);
     assert_eq!([leader.run(30, |_| {}), leader.run(100, service_is_down)].concat(), [""; 0]);
 }
 
@@ -127,8 +126,8 @@ fn the_fullest_record_fits_into_a_secret_and_loses_no_open_incident() {
 fn text_of_users_stays_text() {
     let sent = Leader::first().run(1, |seen| seen.add(Kind::Job, "@all", "`\n<!channel>\u{202e}\u{1b}"));
     assert_eq!(sent, ["PROBLEM: the job ＠all has failed: ' ‹!channel›  "]);
-    assert_eq!(inert("postgres://shop:s3cret@db/", 99), "postgres://shop:***＠db/");
-    assert_eq!(inert("äöü", 3), "äö…");
+    assert_eq!(sanitize("postgres://shop:s3cret@db/", 99), "postgres://shop:***＠db/");
+    assert_eq!(sanitize("äöü", 3), "äö…");
 }
 
 #[test]
@@ -141,4 +140,11 @@ fn urls_that_cannot_work_are_refused() {
     {
         assert!(parse_url(url).is_err(), "{url}");
     }
+}
+
+#[test]
+fn a_record_keeps_its_stored_form() {
+    let stored = r#"{"queue":["x"],"failure":null,"tests":1,"open":[["job","a"]],"attempts":2,"given_up":3}"#;
+    let record: Record = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&record).unwrap(), stored);
 }

@@ -11,7 +11,7 @@ use super::outbox::{Failure, Outbox, Record};
 use super::receiver::{Format, Receiver};
 
 fn failure(counts: bool) -> Option<Failure> {
-    Some(Failure { reason: "no".to_owned(), counts })
+    Some(Failure { reason: "no".to_owned(), counts_as_attempt: counts })
 }
 
 /// One term of a leader with one receiver.
@@ -54,7 +54,7 @@ impl Leader {
         for _ in 0..seconds {
             if let Some(text) = self.check(time, &observe) {
                 sent.push(text.replace(&format!(" ({time})"), ""));
-                self.outbox.finish(counts.and_then(failure), self.now);
+                self.outbox.finish(counts.and_then(failure).map_or(Ok(()), Err), self.now);
             }
         }
         sent

@@ -5,9 +5,11 @@ use mesita_definitions::{
     AppVersion, Command, Instance, InstanceEnd, OperationRecord, OperationsUpdate, Plan, ProjectRecord,
     ReleaseRecord, State,
 };
+use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::core::incidents::Kind;
 
 fn with(mut object: Value, more: Value) -> Value {
     object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -132,6 +134,10 @@ fn a_rollback_by_the_cluster_does_not_hide_a_failed_release() {
     }
 }
 
+fn down() -> ServiceSummary {
+    ServiceSummary { id: "/web".to_owned(), instances: 2, ..ServiceSummary::default() }
+}
+
 /// A state with the one-off task `/once`, and the app `/done`, which has completed.
 fn ended_apps() -> State {
     let app = |id: &str, labels: Value| {
@@ -160,21 +166,20 @@ fn ended_apps() -> State {
 #[test]
 fn a_service_is_down_if_it_should_run_and_no_instance_works() {
     let state = ended_apps();
-    for (differences, minutes) in [
-        (json!({}), Some(1)),
-        (json!({ "running": 2, "healthy": 0 }), Some(1)),
-        (json!({ "status": "deploying" }), Some(5)),
-        (json!({ "running": 1 }), None),
-        (json!({ "instances": 0 }), None),
-        (json!({ "status": "stopped" }), None),
-        (json!({ "id": "/once", "status": "failed" }), None),
-        (json!({ "id": "/done", "status": "deploying" }), None),
+    for (service, minutes) in [
+        (down(), Some(1)),
+        (ServiceSummary { running: 2, healthy: Some(0), ..down() }, Some(1)),
+        (ServiceSummary { status: ServiceStatus::Deploying, ..down() }, Some(5)),
+        (ServiceSummary { running: 1, ..down() }, None),
+        (ServiceSummary { instances: 0, ..down() }, None),
+        (ServiceSummary { status: ServiceStatus::Stopped, ..down() }, None),
+        (ServiceSummary { id: "/once".to_owned(), status: ServiceStatus::Failed, ..down() }, None),
+        (ServiceSummary { id: "/done".to_owned(), status: ServiceStatus::Deploying, ..down() }, None),
     ] {
-        let down =
-            json!({ "id": "/web", "status": "waiting", "instances": 2, "running": 0, "healthy": null });
-        let (summaries, mut leader) = (json!({ "services": [with(down, differences)] }), Leader::first());
+        let summaries = [service];
+        let mut leader = Leader::first();
         let told = (0..10).find(|_| !leader.run(60, |seen| seen.add_services(&summaries, &state)).is_empty());
-        assert_eq!(told, minutes, "{summaries}");
+        assert_eq!(told, minutes, "{summaries:?}");
     }
 }
 
@@ -198,4 +203,46 @@ fn an_unreadable_record_is_a_problem_and_no_all_clear() {
         "{sent:?}"
     );
     assert_eq!(sent_for("diverged"), ["RESOLVED: the record volume/data cannot be read"]);
+}
+
+#[test]
+fn an_alert_gives_the_most_important_reason() {
+    let waiting = ServiceSummary { reasons: Some(vec!["first".to_owned(), "last".to_owned()]), ..down() };
+    let diagnosis = Diagnosis {
+        blocked: Some("no room".to_owned()),
+        remedy: Some("add a node".to_owned()),
+        ..Diagnosis::default()
+    };
+    let blocked = ServiceSummary { diagnosis: Some(diagnosis), ..waiting.clone() };
+    for (services, reason) in
+        [([down()], "no instance works"), ([waiting], "last"), ([blocked], "no room: add a node")]
+    {
+        let sent = Leader::first().run(70, |seen| seen.add_services(&services, &State::default()));
+        assert_eq!(sent, [format!("PROBLEM: the service /web is down: {reason}; see 'mesita explain /web'")]);
+    }
+}
+
+#[test]
+fn an_unreadable_certificate_is_not_a_renewed_one() {
+    let mut leader = Leader::first();
+    assert_eq!(leader.run(5, |seen| seen.add(Kind::Certificate, "shop", "it expires")).len(), 1);
+    let damaged = [Certificate { secret: "shop".to_owned(), pem: "?".to_owned() }];
+    assert_eq!(leader.run(500, |seen| seen.add_certificates(&damaged, Timestamp::default())), [""; 0]);
+    assert_eq!(leader.run(500, |_| {}).len(), 1);
+}
+
+#[test]
+fn an_unreadable_verdict_does_not_resolve_a_failed_release() {
+    let mut leader = Leader::first();
+    assert_eq!(leader.run(5, |seen| seen.add(Kind::Release, "1 of shop", "ill")).len(), 1);
+    let verdict = json!({ "outcome": "of a later version" }).to_string();
+    let release = ReleaseRecord {
+        number: 1,
+        verdict: Some(verdict),
+        is_deployment: Some(true),
+        ..ReleaseRecord::default()
+    };
+    let project =
+        ProjectRecord { name: "shop".to_owned(), releases: vec![release], ..ProjectRecord::default() };
+    assert_eq!(leader.run(5, |seen| seen.add_releases(&project)), [""; 0]);
 }

@@ -64,7 +64,7 @@ impl World {
             && let Some(answer) = self.answer.take()
         {
             self.unstored_confirmations += usize::from(answer.is_ok());
-            self.leader.outbox.finish(answer.err(), self.leader.now);
+            self.leader.outbox.finish(answer, self.leader.now);
             self.store();
         }
         let is_critical = self.answer == Some(Ok(())) || self.stored != *self.leader.outbox.record();

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use mesita_api::marathon::{Done, MarathonError, Request, Response};
+use mesita_api::marathon::{Done, MarathonError, Request};
 use mesita_base::time::{Now, Timestamp};
 use mesita_definitions::{AppEntry, Command, State};
+use mesita_messages::deployments::StartedDeployment;
+use mesita_messages::services::ShutdownProgress;
+use mesita_messages::{Definition, Document, TypedResponse};
 use mesita_registry::core::State as RegistryState;
-use serde_json::{Value, json};
 
 use super::kill::KillMode;
 use super::{cancel, change, groups, kill, pods, read, secrets, show, volumes};
@@ -44,28 +46,28 @@ pub(super) enum ChangeReply {
     /// The version and the deployment, with the location of the new app.
     CreatedAt(String),
     /// The new app itself (POST).
-    App(Value),
+    App { id: String, definition: Definition },
     /// The version and the deployment, with the location of the new group (POST).
     NewGroup(String),
     /// The new pod itself (POST).
-    NewPod(Value),
+    NewPod { id: String, definition: Definition },
     /// The pod itself (PUT).
-    ChangedPod(Value),
+    ChangedPod(Definition),
     /// An empty response with the id of the deployment.
     RemovedPod,
     /// This response. The request started no deployment.
-    Fixed(Response),
+    Fixed(TypedResponse),
 }
 
 pub(in crate::run) enum Answer {
-    Now(Response),
-    Input(Input, Response),
+    Now(TypedResponse),
+    Input(Input, TypedResponse),
     Propose(Box<Proposal>),
 }
 
 impl Proposal {
     /// A change that starts no deployment and kills no task.
-    pub(super) fn new(command: Command, response: Response) -> Self {
+    pub(super) fn new(command: Command, response: TypedResponse) -> Self {
         let reply = ChangeReply::Fixed(response);
         Self { command, deployment_id: String::new(), kill: Vec::new(), version: Timestamp::default(), reply }
     }
@@ -132,14 +134,14 @@ pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> R
             if !context.core.is_queued(&id) {
                 return Err(MarathonError::NotFound(format!("App '{id}' is not in the queue")));
             }
-            Answer::Input(Input::ResetDelay { app_id: id }, Response::empty(Done::Nothing))
+            Answer::Input(Input::ResetDelay { app_id: id }, TypedResponse::empty(Done::Nothing))
         }
         Request::EndAll => match context.core.tasks_to_end_in_order() {
-            Some((tasks, grace)) => {
-                let body = json!({ "tasks": tasks, "graceSeconds": grace });
-                Answer::Input(Input::EndAll, Response::ok(body))
+            Some((tasks, grace_seconds)) => {
+                let progress = Document::ShutdownProgress(ShutdownProgress { tasks, grace_seconds });
+                Answer::Input(Input::EndAll, TypedResponse::ok(progress))
             }
-            None => Answer::Now(Response::empty(Done::Nothing)),
+            None => Answer::Now(TypedResponse::empty(Done::Nothing)),
         },
         other => Answer::Now(read::read(other, context)?),
     })
@@ -163,21 +165,23 @@ pub(super) fn refusal(reply: mesita_definitions::Reply) -> Result<(), MarathonEr
 pub(in crate::run) fn change_response(
     proposal: Proposal,
     reply: mesita_definitions::Reply,
-) -> Result<Response, MarathonError> {
+) -> Result<TypedResponse, MarathonError> {
     refusal(reply)?;
     let deployment = proposal.deployment_id;
-    let plan = json!({ "version": proposal.version.rfc3339_millis(), "deploymentId": deployment });
-    let (done, body) = match proposal.reply {
+    let plan = Document::StartedDeployment(StartedDeployment {
+        version: proposal.version.rfc3339_millis(),
+        deployment_id: deployment.clone(),
+    });
+    let (done, document) = match proposal.reply {
         ChangeReply::Deployment => (Done::Ok, plan),
         ChangeReply::CreatedAt(id) | ChangeReply::NewGroup(id) => (Done::Created(id), plan),
-        ChangeReply::App(app) => {
-            let id = app["id"].as_str().unwrap_or_default().to_owned();
-            (Done::Created(id), show::created(app, &deployment))
+        ChangeReply::App { id, definition } => {
+            (Done::Created(id), Document::NewApp(Box::new(show::created(definition, &deployment))))
         }
-        ChangeReply::NewPod(pod) => (Done::Created(pod["id"].as_str().unwrap_or_default().to_owned()), pod),
-        ChangeReply::ChangedPod(pod) => (Done::Ok, pod),
-        ChangeReply::RemovedPod => (Done::Accepted, Value::Null),
+        ChangeReply::NewPod { id, definition } => (Done::Created(id), Document::Definition(definition)),
+        ChangeReply::ChangedPod(definition) => (Done::Ok, Document::Definition(definition)),
+        ChangeReply::RemovedPod => (Done::Accepted, Document::Empty),
         ChangeReply::Fixed(response) => return Ok(response),
     };
-    Ok(Response { done, body, deployment: Some(deployment) })
+    Ok(TypedResponse { done, document, deployment: Some(deployment) })
 }

@@ -1,7 +1,8 @@
 //! Cancels a deployment: stops it half-way, or starts another deployment that undoes it.
 
-use mesita_api::marathon::{Done, MarathonError, Response};
+use mesita_api::marathon::{Done, MarathonError};
 use mesita_definitions::{Command, Deployment};
+use mesita_messages::TypedResponse;
 
 use super::answer::{ChangeReply, Proposal, RequestContext};
 use super::change::Draft;
@@ -14,7 +15,7 @@ pub(super) fn cancel(context: RequestContext<'_>, id: &str, force: bool) -> Resu
         .ok_or_else(|| MarathonError::NotFound(format!("Deployment '{id}' does not exist")))?;
     if force {
         let finish = Command::Finish { deployment_id: id.to_owned() };
-        let finish = Proposal::new(finish, Response::empty(Done::Accepted));
+        let finish = Proposal::new(finish, TypedResponse::empty(Done::Accepted));
         return Ok(Proposal { deployment_id: id.to_owned(), ..finish });
     }
     let mut draft = Draft::new(context);

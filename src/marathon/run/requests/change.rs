@@ -303,7 +303,10 @@ impl<'a> Draft<'a> {
             removed: self.removed,
             steps,
             force,
-            create: matches!(reply, ChangeReply::App(_) | ChangeReply::NewPod(_) | ChangeReply::NewGroup(_)),
+            create: matches!(
+                reply,
+                ChangeReply::App { .. } | ChangeReply::NewPod { .. } | ChangeReply::NewGroup(_)
+            ),
             group_changes: self.has_group_records.then_some(group_changes),
             release: None,
         };
@@ -384,9 +387,8 @@ pub(super) fn put(
         let id = app.id.clone();
         draft.put_given(app)?;
         if mode == Mode::Create {
-            reply = ChangeReply::App(
-                draft.versions.iter().find(|one| one.id == id).map(show::definition).unwrap_or_default(),
-            );
+            let definition = show::definition(draft.planned(&id).ok_or_else(|| not_found(&id))?);
+            reply = ChangeReply::App { id, definition };
         }
     }
     restart.iter().for_each(|id| draft.restart_instances(id));
@@ -521,7 +523,7 @@ mod tests {
         let context = RequestContext { state: &state, core: &core, registry, now, address };
         let embed = mesita_api::marathon::Embed::default();
         let list = mesita_api::marathon::Request::ListApps { cmd: None, id: None, labels: Vec::new(), embed };
-        let shown = super::super::read::read(list, context).expect("a list");
+        let shown = super::super::read::read(list, context).expect("a list").render();
         assert_eq!(
             (&shown.body["apps"][0]["id"], &shown.body["apps"][0]["instances"]),
             (&json!("/a"), &json!(0))
@@ -638,7 +640,7 @@ mod tests {
         let context = RequestContext { state: &state, core: &core, registry, now, address };
         let embed = mesita_api::marathon::Embed { tasks: true, ..Default::default() };
         let list = mesita_api::marathon::Request::ListApps { cmd: None, id: None, labels: Vec::new(), embed };
-        let shown = super::super::read::read(list, context).expect("a list");
+        let shown = super::super::read::read(list, context).expect("a list").render();
         assert_eq!(shown.body["apps"].as_array().map(Vec::len), Some(MANY));
         let ports: BTreeSet<u64> = shown.body["apps"]
             .as_array()

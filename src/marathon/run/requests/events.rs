@@ -57,9 +57,11 @@ pub(in crate::run) fn change_events(
     let posts = posted.into_iter().flat_map(|origin| {
         let (client_ip, uri) = (origin.client, &origin.path);
         let changed = plan.apps.iter().map(move |app| match (app.is_pod(), plan.create) {
-            (false, _) => {
-                Event::ApiPost { client_ip, uri: uri.clone(), app_definition: show::definition(app) }
-            }
+            (false, _) => Event::ApiPost {
+                client_ip,
+                uri: uri.clone(),
+                app_definition: Value::Object(show::definition(app).0),
+            },
             (true, true) => Event::PodCreated { client_ip, uri: uri.clone() },
             (true, false) => Event::PodUpdated { client_ip, uri: uri.clone() },
         });
@@ -78,17 +80,14 @@ pub(in crate::run) fn deployment_event(
     state: &State,
     core: &Services,
 ) -> Event {
-    let mut shown = show::deployment(deployment, state, core);
-    let steps = shown["steps"].take();
-    let number = shown["currentStep"].as_u64().and_then(|number| usize::try_from(number).ok());
-    let current_step = number.and_then(|number| steps.get(number.checked_sub(1)?)).cloned();
-    let current_step = current_step.unwrap_or(Value::Null);
+    let shown = show::deployment(deployment, state, core);
+    let current_step = json!(shown.steps.get(shown.current_step - 1));
     let plan = json!({
-        "id": shown["id"],
-        "version": shown["version"],
+        "id": shown.id,
+        "version": shown.version,
         "original": {},
         "target": {},
-        "steps": steps,
+        "steps": shown.steps,
     });
     let id = deployment.id.clone();
     match change {

@@ -1,15 +1,16 @@
-//! The JSON of groups, at present and as they were.
+//! Describes groups, at present and as they were.
 
 use mesita_api::marathon::{GroupEmbed, MarathonError};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{AppVersion, GroupSnapshot};
-use serde_json::{Map, Value, json};
+use mesita_messages::apps::{AppStatus, GroupStatus};
+use mesita_messages::pods::PodStatus;
 
 use super::answer::{RequestContext, group_not_found, require_group};
 use super::pod_status;
 use super::show::{self, Locks};
 
-/// Builds the JSON of groups.
+/// Describes groups.
 struct GroupView<'a> {
     context: RequestContext<'a>,
     groups: GroupSnapshot<'a>,
@@ -24,7 +25,7 @@ pub(super) fn group(
     path: &str,
     version: Option<&str>,
     embed: GroupEmbed,
-) -> Result<Value, MarathonError> {
+) -> Result<GroupStatus, MarathonError> {
     let groups = match version {
         Some(version) => {
             let time = Timestamp::parse_rfc3339(version).ok();
@@ -39,10 +40,10 @@ pub(super) fn group(
 }
 
 /// Returns the versions of a group, newest first.
-pub(super) fn versions(context: RequestContext<'_>, path: &str) -> Result<Value, MarathonError> {
+pub(super) fn versions(context: RequestContext<'_>, path: &str) -> Result<Vec<String>, MarathonError> {
     require_group(context, path)?;
     let versions = context.state.group_versions(path);
-    Ok(versions.into_iter().map(|version| Value::from(version.rfc3339_millis())).collect())
+    Ok(versions.into_iter().map(Timestamp::rfc3339_millis).collect())
 }
 
 pub(super) fn no_version(path: &str, version: &str) -> MarathonError {
@@ -51,30 +52,27 @@ pub(super) fn no_version(path: &str, version: &str) -> MarathonError {
 
 impl GroupView<'_> {
     /// Returns a group with everything in it. `None` if there is no such group.
-    fn show(&self, path: &str) -> Option<Value> {
+    fn show(&self, path: &str) -> Option<GroupStatus> {
         let version = self.groups.version_of(path)?;
         let record = self.groups.created.get(path);
-        let mut shown = Map::new();
-        let mut insert = |key: &str, value: Value| drop(shown.insert(key.to_owned(), value));
-        insert("id", json!(path));
+        let mut shown =
+            GroupStatus { id: path.to_owned(), version: version.rfc3339_millis(), ..GroupStatus::default() };
         if self.embed.apps {
             let apps = self.members(path, false);
-            insert("apps", apps.filter_map(|version| self.app(version)).collect());
+            shown.apps = Some(apps.filter_map(|version| self.app(version)).collect());
         }
         if self.embed.pods {
-            insert("pods", self.members(path, true).map(|version| self.pod(version)).collect());
+            shown.pods = Some(self.members(path, true).map(|version| self.pod(version)).collect());
         }
         if self.embed.groups {
             let groups = self.groups.groups_in(path).into_iter();
-            insert("groups", groups.filter_map(|path| self.show(path)).collect());
+            shown.groups = Some(groups.filter_map(|path| self.show(path)).collect());
         }
-        let dependencies = record.map(|record| record.dependencies.as_slice());
-        insert("dependencies", json!(dependencies.unwrap_or_default()));
-        insert("version", json!(version.rfc3339_millis()));
-        if let Some(enforce) = record.and_then(|record| record.enforce_role) {
-            insert("enforceRole", json!(enforce));
+        if let Some(record) = record {
+            shown.dependencies.clone_from(&record.dependencies);
+            shown.enforce_role = record.enforce_role;
         }
-        Some(Value::Object(shown))
+        Some(shown)
     }
 
     /// The apps that are directly in a group, or the pods.
@@ -85,14 +83,14 @@ impl GroupView<'_> {
     }
 
     /// As in Marathon, a group shows the status of a pod, which contains its definition as `spec`.
-    fn pod(&self, version: &AppVersion) -> Value {
+    fn pod(&self, version: &AppVersion) -> PodStatus {
         let entry = self.context.state.apps().get(&version.id).filter(|_| self.is_present);
         pod_status::of_version(version, entry.and_then(|entry| entry.last_failure.as_ref()), self.context)
     }
 
-    fn app(&self, version: &AppVersion) -> Option<Value> {
+    fn app(&self, version: &AppVersion) -> Option<AppStatus> {
         if !self.is_present {
-            return Some(show::definition(version));
+            return Some(AppStatus { definition: show::definition(version), ..AppStatus::default() });
         }
         let entry = self.context.state.apps().get(&version.id)?;
         Some(show::app(&version.id, entry, self.context, &self.locks, self.embed.of_apps))

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use mesita_api::marathon::{App, Detail, MarathonError, Mode, Response};
+use mesita_api::marathon::{App, Detail, MarathonError, Mode};
 use mesita_definitions::{
     AppVersion, Command, Group, GroupDocument, State, UnknownKeys, ids, ids_below, is_in_group,
 };
-use serde_json::{Map, Value, json};
+use mesita_messages::{Document, TypedResponse};
+use serde_json::{Map, Value};
 
 use super::answer::{ChangeReply, Proposal, RequestContext, group_not_found, require_group};
 use super::change::{Draft, bad_shape, parse_version, unread, unreadable};
@@ -95,7 +96,7 @@ fn refuse_twin(context: RequestContext<'_>, path: &str, exists: bool) -> Result<
 }
 
 /// Answers a request with `dryRun`: shows the steps of the deployment that it would start.
-pub(super) fn steps(context: RequestContext<'_>, proposal: Proposal) -> Response {
+pub(super) fn steps(context: RequestContext<'_>, proposal: Proposal) -> TypedResponse {
     let apps = context.state.apps();
     let steps = match proposal.command {
         Command::Put(plan) => {
@@ -109,8 +110,7 @@ pub(super) fn steps(context: RequestContext<'_>, proposal: Proposal) -> Response
         // Only a plan has steps.
         _ => Vec::new(),
     };
-    let steps: Vec<Value> = steps.iter().map(|actions| json!({ "actions": actions })).collect();
-    Response::ok(json!({ "steps": steps }))
+    TypedResponse::ok(Document::Steps { steps })
 }
 
 /// Gives a group the content of a document. Lists that the document does not mention stay as they are.

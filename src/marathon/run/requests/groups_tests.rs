@@ -47,7 +47,7 @@ impl Cluster {
 
     fn show(&self, path: &str) -> Value {
         let embed = GroupEmbed { groups: true, apps: true, pods: true, of_apps: Embed::default() };
-        self.ask(|context| group_views::group(context, path, None, embed)).expect("a group")
+        json!(self.ask(|context| group_views::group(context, path, None, embed)).expect("a group"))
     }
 
     fn ids(&self) -> Vec<&str> {
@@ -143,8 +143,8 @@ fn the_queue_says_why_a_task_failed() {
     cluster.put("/", &json!({ "apps": [{ "id": "web", "cmd": "x" }] }));
     let failure = Box::new(Failure { message: "not found".to_owned(), ..Failure::default() });
     cluster.state.apply(Command::Failed { app_id: "/web".to_owned(), failure }, Timestamp::default());
-    let queue = cluster.ask(|context| queue::queue(context, false));
-    let app = &queue["queue"][0]["app"];
+    let queue = json!(cluster.ask(|context| queue::queue(context, false)));
+    let app = &queue[0]["app"];
     assert_eq!((&app["id"], &app["lastTaskFailure"]["message"]), (&json!("/web"), &json!("not found")));
 }
 

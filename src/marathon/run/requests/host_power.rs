@@ -38,10 +38,10 @@ pub(in crate::run) fn confine(
             check.command(&proposal.command).and_then(|()| check.tasks(&proposal.kill))
         }
     };
-    checked.map(|()| answer).map_err(MarathonError::Forbidden)
+    checked.map(|()| answer)
 }
 
-/// Checks the parts of a change. Each error is a sentence for the caller.
+/// Checks the parts of a change. Each error is [`MarathonError::Forbidden`].
 #[derive(Clone, Copy)]
 struct ChangeCheck<'a> {
     confinement: Confinement<'a>,
@@ -49,7 +49,7 @@ struct ChangeCheck<'a> {
 }
 
 impl ChangeCheck<'_> {
-    fn command(self, command: &Command) -> Result<(), String> {
+    fn command(self, command: &Command) -> Result<(), MarathonError> {
         match command {
             Command::Put(plan) => {
                 plan.apps.iter().try_for_each(|version| self.version(version))?;
@@ -78,49 +78,50 @@ impl ChangeCheck<'_> {
         }
     }
 
-    fn tasks(self, task_ids: &[String]) -> Result<(), String> {
+    fn tasks(self, task_ids: &[String]) -> Result<(), MarathonError> {
         task_ids.iter().try_for_each(|task_id| {
-            let instance = self.state.instances().get(ids::instance_of(task_id)?);
+            let instance_id = ids::instance_of(task_id).map_err(forbidden)?;
+            let instance = self.state.instances().get(instance_id);
             self.owner(&instance.ok_or_else(|| self.refusal())?.app_id)
         })
     }
 
     /// Checks the service of a task or a volume. Nothing shows that a removed one was ordinary.
-    fn owner(self, id: &str) -> Result<(), String> {
+    fn owner(self, id: &str) -> Result<(), MarathonError> {
         self.version(&self.state.apps().get(id).ok_or_else(|| self.refusal())?.current)
     }
 
     /// Checks the stored definition of a service, if it has one.
-    fn stored(self, id: &str) -> Result<(), String> {
+    fn stored(self, id: &str) -> Result<(), MarathonError> {
         self.state.apps().get(id).map_or(Ok(()), |entry| self.version(&entry.current))
     }
 
-    fn version(self, version: &AppVersion) -> Result<(), String> {
+    fn version(self, version: &AppVersion) -> Result<(), MarathonError> {
         let spec = AppSpec::of_version(version).map_err(|_| self.refusal())?;
         let checked = match (self.confinement, &spec.pod) {
             (Confinement::Project(access), _) => {
-                return access.check_app(&spec).map_err(|why| why.to_string());
+                return access.check_app(&spec).map_err(forbidden);
             }
             (Confinement::Container, None) => check_app(&spec.definition),
             (Confinement::Container, Some(pod)) => check_pod(&pod.definition),
         };
-        checked.map_err(|power| format!("{} needs a token, because it has {power}", version.id))
+        checked.map_err(|power| forbidden(format!("{} needs a token, because it has {power}", version.id)))
     }
 
     /// Checks that a caller in a container does not set or change the label with which a container can take the place of
     /// another one.
-    fn kept_container(self, version: &AppVersion) -> Result<(), String> {
+    fn kept_container(self, version: &AppVersion) -> Result<(), MarathonError> {
         let kept = |version: &AppVersion| AppSpec::of_version(version).ok().and_then(|spec| spec.kept);
         let (new, stored) = (kept(version), self.state.apps().get(&version.id));
         let is_unchanged = new.is_none() || new == stored.and_then(|entry| kept(&entry.current));
         if is_unchanged || matches!(self.confinement, Confinement::Project(_)) {
             return Ok(());
         }
-        Err(format!("{} needs a token, because it has a new label {KEPT_CONTAINER}", version.id))
+        Err(forbidden(format!("{} needs a token, because it has a new label {KEPT_CONTAINER}", version.id)))
     }
 
     /// Checks that a project adds or changes no backup. Nodes write those with their own rights and logins, and remove old ones.
-    fn backups(self, version: &AppVersion) -> Result<(), String> {
+    fn backups(self, version: &AppVersion) -> Result<(), MarathonError> {
         let Confinement::Project(access) = self.confinement else { return Ok(()) };
         let declared = |version: &AppVersion| {
             BackupPolicy::of(&AppSpec::of_version(version).ok()?.definition.labels).ok()
@@ -129,14 +130,18 @@ impl ChangeCheck<'_> {
             self.state.apps().get(&version.id).and_then(|entry| declared(&entry.current)).unwrap_or_default();
         let new = declared(version).into_iter().flatten().find(|policy| !stored.contains(policy));
         new.map_or(Ok(()), |policy| {
-            Err(access.scope().refusal(&format!("a new or changed backup of {}", policy.volume)))
+            Err(forbidden(access.scope().refusal(&format!("a new or changed backup of {}", policy.volume))))
         })
     }
 
-    fn refusal(self) -> String {
+    fn refusal(self) -> MarathonError {
         match self.confinement {
-            Confinement::Container => "this change needs a token".to_owned(),
-            Confinement::Project(access) => access.scope().refusal("this change"),
+            Confinement::Container => forbidden("this change needs a token"),
+            Confinement::Project(access) => forbidden(access.scope().refusal("this change")),
         }
     }
+}
+
+fn forbidden(reason: impl std::fmt::Display) -> MarathonError {
+    MarathonError::Forbidden(reason.to_string())
 }

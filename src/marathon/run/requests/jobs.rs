@@ -1,10 +1,10 @@
 //! Requests to `/mesita/v1/jobs`.
 
 use mesita_api::jobs::JobRequest;
-use mesita_api::marathon::{MarathonError, Response};
+use mesita_api::marathon::MarathonError;
 use mesita_definitions::Command;
+use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::RECORDS_PROJECTS;
-use serde_json::json;
 
 use super::answer::{Answer, Proposal, RequestContext};
 
@@ -15,11 +15,16 @@ pub(super) fn answer(request: JobRequest, context: RequestContext<'_>) -> Result
         return Err(MarathonError::NotImplemented(problem.to_owned()));
     }
     Ok(match request {
-        JobRequest::List => Answer::Now(Response::ok(json!({ "jobs": core.jobs.job_summaries(core, now) }))),
-        JobRequest::Status { id } => Answer::Now(Response::ok(json!(core.jobs.job_status(core, &id, now)?))),
+        JobRequest::List => {
+            Answer::Now(TypedResponse::ok(Document::Jobs { jobs: core.jobs.job_summaries(core, now) }))
+        }
+        JobRequest::Status { id } => {
+            Answer::Now(TypedResponse::ok(Document::Job(Box::new(core.jobs.job_status(core, &id, now)?))))
+        }
         JobRequest::Run { id, author } => {
             let (update, run) = core.jobs.plan_run(core, context.state, &id, &author, now.wall)?;
-            Proposal::new(Command::Job(Box::new(update)), Response::ok(json!(run))).into()
+            Proposal::new(Command::Job(Box::new(update)), TypedResponse::ok(Document::Run(Box::new(run))))
+                .into()
         }
     })
 }

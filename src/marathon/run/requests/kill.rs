@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::marathon::{MarathonError, Mode, Response};
+use mesita_api::marathon::{MarathonError, Mode};
 use mesita_definitions::{Command, ReservationChange, ids};
-use serde_json::{Value, json};
+use mesita_messages::{Document, TypedResponse};
+use serde_json::json;
 
 use super::answer::{Answer, Proposal, RequestContext, not_found};
 use super::{change, show};
@@ -60,19 +61,19 @@ pub(super) fn kill(
         return Ok(Proposal { kill: ids, ..proposal }.into());
     }
     let body = match tasks.first() {
-        Some(task) if path_names_task => json!({ "task": show::task(task) }),
-        _ => json!({ "tasks": show::tasks(&tasks) }),
+        Some(task) if path_names_task => Document::Task { task: Box::new(show::task(task)) },
+        _ => Document::Tasks { tasks: show::tasks(&tasks) },
     };
     Ok(end(ids, reservations, body))
 }
 
 /// Kills these tasks, and gives up the reservations of these instances. The answer has this body.
-pub(super) fn end(tasks: Vec<String>, reservations: Vec<String>, body: Value) -> Answer {
+pub(super) fn end(tasks: Vec<String>, reservations: Vec<String>, body: Document) -> Answer {
     if reservations.is_empty() {
-        return Answer::Input(Input::Kill { tasks }, Response::ok(body));
+        return Answer::Input(Input::Kill { tasks }, TypedResponse::ok(body));
     }
     let command = Command::Reservations(ReservationChange::Release { instance_ids: reservations });
-    Proposal { kill: tasks, ..Proposal::new(command, Response::ok(body)) }.into()
+    Proposal { kill: tasks, ..Proposal::new(command, TypedResponse::ok(body)) }.into()
 }
 
 /// Returns the selected tasks. An instance id, or the task id of an earlier launch, selects the instance's current

@@ -1,8 +1,9 @@
 //! Requests about transfers, migrations and rebalancing.
 
-use mesita_api::marathon::{MarathonError, Response};
+use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::OperationRequest;
 use mesita_definitions::Command;
+use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::RECORDS_PROJECTS;
 
 use super::answer::{Answer, Proposal, RequestContext};
@@ -23,8 +24,9 @@ pub(in crate::run) fn answer(
         }
         _ => context.core.answer_operation(request, context.now)?,
     };
+    let response = TypedResponse::ok(Document::Operation(document));
     Ok(match update {
-        Some(update) => Proposal::new(Command::Operations(Box::new(update)), Response::ok(document)).into(),
-        None => Answer::Now(Response::ok(document)),
+        Some(update) => Proposal::new(Command::Operations(Box::new(update)), response).into(),
+        None => Answer::Now(response),
     })
 }

@@ -6,7 +6,10 @@ use mesita_api::tasks::is_terminal;
 use mesita_api::v1::{CheckStatusInfo, TaskState};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{AppEntry, AppVersion, Failure, Field, PodSpec, ids};
-use serde_json::{Value, json};
+use mesita_messages::pods::{
+    Condition, ContainerExit, ContainerStatus, EndedContainer, EndpointStatus, InstanceResources,
+    InstanceStatus, NetworkStatus, PodState, PodStatus, Termination,
+};
 
 use super::answer::RequestContext;
 use super::show::{self, stamp};
@@ -16,7 +19,7 @@ use crate::core::{ContainerTask, TaskView};
 const HEALTHY: &str = "healthy";
 
 /// Returns the status of a pod.
-pub(super) fn pod(entry: &AppEntry, context: RequestContext<'_>) -> Value {
+pub(super) fn pod(entry: &AppEntry, context: RequestContext<'_>) -> PodStatus {
     of_version(&entry.current, entry.last_failure.as_ref(), context)
 }
 
@@ -25,59 +28,55 @@ pub(super) fn of_version(
     version: &AppVersion,
     last_failure: Option<&Failure>,
     context: RequestContext<'_>,
-) -> Value {
+) -> PodStatus {
     let views = context.core.tasks(Some(version.id.as_str()));
-    let instances: Vec<Value> = views.iter().map(instance).collect();
-    let stable = instances.iter().filter(|instance| instance["status"] == "STABLE").count();
+    let instances: Vec<InstanceStatus> = views.iter().map(instance).collect();
+    let stable = instances.iter().filter(|instance| instance.status == PodState::Stable).count();
     let is_stable = context.core.app(&version.id).is_some_and(|app| stable >= app.instances());
     let since = views.iter().map(changed_at).max();
     let since = since.map_or_else(|| stamp(version.version_ns), Timestamp::rfc3339_millis);
-    json!({
-        "id": version.id,
-        "spec": show::pod(version),
-        "status": if is_stable { "STABLE" } else { "DEGRADED" },
-        "statusSince": since,
-        "instances": instances,
-        "terminationHistory": last_failure.into_iter().map(termination).collect::<Vec<_>>(),
-        "lastUpdated": context.now.wall.rfc3339_millis(),
-        "lastChanged": since,
-    })
+    PodStatus {
+        id: version.id.clone(),
+        spec: show::pod(version),
+        status: if is_stable { PodState::Stable } else { PodState::Degraded },
+        status_since: since.clone(),
+        instances,
+        termination_history: last_failure.into_iter().map(termination).collect(),
+        last_updated: context.now.wall.rfc3339_millis(),
+        last_changed: since,
+    }
 }
 
 /// Returns the status of an instance of a pod.
-pub(super) fn instance(view: &TaskView<'_>) -> Value {
-    let (recorded, spec) = (view.instance, view.launched_from());
+pub(super) fn instance(view: &TaskView<'_>) -> InstanceStatus {
+    let recorded = view.instance;
+    let spec = view.launched_from();
     let containers = view.containers().iter().enumerate();
-    let containers: Vec<Value> = containers.map(|(index, task)| container(view, index, task)).collect();
-    let (status, problem) = condition(view, &containers);
+    let containers: Vec<ContainerStatus> =
+        containers.map(|(index, task)| container(view, index, task)).collect();
+    let (status, problem) = condition(view);
     let since = changed_at(view).rfc3339_millis();
     let amount =
         |name: &str| spec.map_or(0.0, |spec| Scalar::from_milli(spec.resources.milli(name)).to_f64());
     let gpus = spec.map_or(0, |spec| spec.resources.milli("gpus") / 1_000);
-    let mut shown = json!({
-        "id": recorded.instance_id,
-        "status": status,
-        "statusSince": since,
-        "agentHostname": recorded.host,
-        "agentId": recorded.agent_id,
-        "resources": { "cpus": amount("cpus"), "mem": amount("mem"), "disk": amount("disk"), "gpus": gpus },
-        "networks": networks(view),
-        "containers": containers,
-        "specReference": format!("/v2/pods{}::versions/{}", recorded.app_id, stamp(recorded.version_ns)),
-        "localVolumes": show::local_volumes(recorded),
-        "lastUpdated": since,
-        "lastChanged": since,
-        "role": spec.map_or("*", |spec| spec.definition.role.as_str()),
-    });
-    for (key, field) in [("agentRegion", Field::Region), ("agentZone", Field::Zone)] {
-        if let Some(value) = field.value_at(recorded) {
-            shown[key] = json!(value);
-        }
+    InstanceStatus {
+        id: recorded.instance_id.clone(),
+        status,
+        status_since: since.clone(),
+        agent_hostname: recorded.host.clone(),
+        agent_id: recorded.agent_id.clone(),
+        resources: InstanceResources { cpus: amount("cpus"), mem: amount("mem"), disk: amount("disk"), gpus },
+        networks: networks(view),
+        containers,
+        spec_reference: format!("/v2/pods{}::versions/{}", recorded.app_id, stamp(recorded.version_ns)),
+        local_volumes: show::local_volumes(recorded),
+        last_updated: since.clone(),
+        last_changed: since,
+        role: spec.map_or("*", |spec| spec.definition.role.as_str()).to_owned(),
+        agent_region: Field::Region.value_at(recorded).map(str::to_owned),
+        agent_zone: Field::Zone.value_at(recorded).map(str::to_owned),
+        message: problem,
     }
-    if let Some(problem) = problem {
-        shown["message"] = json!(problem);
-    }
-    shown
 }
 
 /// When the state of a container last changed.
@@ -86,97 +85,90 @@ fn changed_at(view: &TaskView<'_>) -> Timestamp {
 }
 
 /// The status of an instance in one word, and why it is degraded.
-fn condition(view: &TaskView<'_>, containers: &[Value]) -> (&'static str, Option<&'static str>) {
-    let is_unhealthy = |container: &Value| {
-        let mut conditions = container["conditions"].as_array().into_iter().flatten();
-        conditions.any(|condition| condition["name"] == HEALTHY && condition["value"] == "false")
-    };
+fn condition(view: &TaskView<'_>) -> (PodState, Option<&'static str>) {
+    let pod = view.launched_from().and_then(|app| app.pod.as_deref());
+    let specs = pod.into_iter().flat_map(|pod| &pod.containers);
+    let has_unhealthy_container = specs.zip(view.containers()).any(|(spec, task)| {
+        spec.health_check.is_some() && task.state == TaskState::TaskRunning && task.is_healthy != Some(true)
+    });
     match view.state() {
-        TaskState::TaskStaging | TaskState::TaskStarting => ("STAGING", None),
-        TaskState::TaskRunning if containers.iter().any(is_unhealthy) => {
-            ("DEGRADED", Some("a container is not healthy"))
+        TaskState::TaskStaging | TaskState::TaskStarting => (PodState::Staging, None),
+        TaskState::TaskRunning if has_unhealthy_container => {
+            (PodState::Degraded, Some("a container is not healthy"))
         }
-        TaskState::TaskRunning => ("STABLE", None),
-        TaskState::TaskUnreachable => ("DEGRADED", Some("the agent of the instance is unreachable")),
-        _ => ("TERMINAL", None),
+        TaskState::TaskRunning => (PodState::Stable, None),
+        TaskState::TaskUnreachable => (PodState::Degraded, Some("the agent of the instance is unreachable")),
+        _ => (PodState::Terminal, None),
     }
 }
 
 /// The networks that the containers share.
-fn networks(view: &TaskView<'_>) -> Vec<Value> {
+fn networks(view: &TaskView<'_>) -> Vec<NetworkStatus> {
     if view.addresses().is_empty() {
         return Vec::new();
     }
-    let mut network = json!({ "addresses": view.addresses() });
+    let mut network = NetworkStatus { addresses: view.addresses().to_vec(), name: None };
     let pod = view.launched_from().and_then(|app| app.pod.as_deref());
     // The agent does not say to which of several networks an address belongs.
     if let Some([only]) = pod.map(|pod| pod.definition.networks.as_slice())
         && let Some(name) = &only.name
     {
-        network["name"] = json!(name);
+        network.name = Some(name.clone());
     }
     vec![network]
 }
 
-fn container(view: &TaskView<'_>, index: usize, task: &ContainerTask) -> Value {
+fn container(view: &TaskView<'_>, index: usize, task: &ContainerTask) -> ContainerStatus {
     // The container may not have these any more once it has ended.
     let pod = view.launched_from().and_then(|app| app.pod.as_deref()).filter(|_| !is_terminal(task.state));
     let since = task.since.rfc3339_millis();
-    let mut shown = json!({
-        "name": view.instance.containers.get(index),
-        "status": task.state.as_str_name(),
-        "statusSince": since,
-        "containerId": task.task_id,
-        "endpoints": pod.map(|pod| endpoints(pod, index, view, task)).unwrap_or_default(),
-        "conditions": pod.map(|pod| conditions(pod, index, task)).unwrap_or_default(),
-        "lastUpdated": since,
-        "lastChanged": since,
-    });
-    if let Some(definition) = pod.and_then(|pod| pod.definition.containers.get(index)) {
-        shown["resources"] = json!(definition.resources);
+    let definition = pod.and_then(|pod| pod.definition.containers.get(index));
+    ContainerStatus {
+        name: view.instance.containers.get(index).cloned(),
+        status: task.state.as_str_name(),
+        status_since: since.clone(),
+        container_id: task.task_id.clone(),
+        endpoints: pod.map(|pod| endpoints(pod, index, view, task)).unwrap_or_default(),
+        conditions: pod.map(|pod| conditions(pod, index, task)).unwrap_or_default(),
+        last_updated: since.clone(),
+        last_changed: since,
+        resources: definition.map(|definition| definition.resources),
+        message: task.message.clone(),
+        termination: task.exit_code.map(|exit_code| ContainerExit { exit_code }),
     }
-    if let Some(message) = &task.message {
-        shown["message"] = json!(message);
-    }
-    if let Some(code) = task.exit_code {
-        shown["termination"] = json!({ "exitCode": code });
-    }
-    shown
 }
 
 /// The endpoints of a container, with the ports that they have on the host.
-fn endpoints(pod: &PodSpec, index: usize, view: &TaskView<'_>, task: &ContainerTask) -> Vec<Value> {
+fn endpoints(pod: &PodSpec, index: usize, view: &TaskView<'_>, task: &ContainerTask) -> Vec<EndpointStatus> {
     let (definition, spec) = (pod.definition.containers.get(index), pod.containers.get(index));
     let (Some(definition), Some(spec)) = (definition, spec) else { return Vec::new() };
     let checked = definition.health_check.as_ref().and_then(PodHealthCheck::endpoint);
     let endpoints = definition.endpoints.iter().zip(spec.ports.clone()).map(|(endpoint, port)| {
-        let mut shown = json!({ "name": endpoint.name });
-        if let Some(number) = view.instance.ports.get(port).filter(|number| **number > 0) {
-            shown["allocatedHostPort"] = json!(number);
+        let is_checked = checked == Some(endpoint.name.as_str());
+        EndpointStatus {
+            name: endpoint.name.clone(),
+            allocated_host_port: view.instance.ports.get(port).copied().filter(|number| *number > 0),
+            healthy: if is_checked { task.is_healthy } else { None },
         }
-        if let Some(is_healthy) = task.is_healthy.filter(|_| checked == Some(endpoint.name.as_str())) {
-            shown["healthy"] = json!(is_healthy);
-        }
-        shown
     });
     endpoints.collect()
 }
 
 /// Whether a running container is healthy, and the last result of its check. Empty for a container without checks.
-fn conditions(pod: &PodSpec, index: usize, task: &ContainerTask) -> Vec<Value> {
+fn conditions(pod: &PodSpec, index: usize, task: &ContainerTask) -> Vec<Condition> {
     let spec = pod.containers.get(index).filter(|_| task.state == TaskState::TaskRunning);
     let Some(spec) = spec else { return Vec::new() };
     let since = task.since.rfc3339_millis();
-    let shown = |name: &str, value: String, is_reported: bool| {
+    let shown = |name: &'static str, value: String, is_reported: bool| {
         let reported = if is_reported { "reported" } else { "unreported" };
         let kind = if name == HEALTHY { "health" } else { name };
-        json!({
-            "name": name,
-            "value": value,
-            "reason": format!("{kind}-{reported}-by-mesos"),
-            "lastChanged": since,
-            "lastUpdated": since,
-        })
+        Condition {
+            name,
+            value,
+            reason: format!("{kind}-{reported}-by-mesos"),
+            last_changed: since.clone(),
+            last_updated: since.clone(),
+        }
     };
     let is_healthy = (task.is_healthy == Some(true)).to_string();
     let health = spec.health_check.as_ref().map(|_| shown(HEALTHY, is_healthy, task.is_healthy.is_some()));
@@ -197,12 +189,15 @@ fn check_value(found: &CheckStatusInfo) -> Option<String> {
 }
 
 /// How an instance failed.
-fn termination(failure: &Failure) -> Value {
-    json!({
-        "instanceID": ids::instance_of(&failure.task_id).unwrap_or(&failure.task_id),
-        "startedAt": stamp(failure.started_ns.unwrap_or(failure.time_ns)),
-        "terminatedAt": stamp(failure.time_ns),
-        "message": failure.message,
-        "containers": [{ "containerId": failure.task_id, "lastKnownState": failure.state }],
-    })
+fn termination(failure: &Failure) -> Termination {
+    Termination {
+        instance_id: ids::instance_of(&failure.task_id).unwrap_or(&failure.task_id).to_owned(),
+        started_at: stamp(failure.started_ns.unwrap_or(failure.time_ns)),
+        terminated_at: stamp(failure.time_ns),
+        message: failure.message.clone(),
+        containers: vec![EndedContainer {
+            container_id: failure.task_id.clone(),
+            last_known_state: failure.state.clone(),
+        }],
+    }
 }

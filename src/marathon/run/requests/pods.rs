@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use mesita_api::marathon::{MarathonError, Pod, PodRequest, PodScaling, Response};
+use mesita_api::marathon::{MarathonError, Pod, PodRequest, PodScaling};
 use mesita_definitions::{AppEntry, AppSpec, State};
+use mesita_messages::{Definition, Document, TypedResponse};
 use mesita_registry::core::COMPLETES_SERVICES;
 use serde_json::{Map, Value};
 
-use super::answer::{Answer, ChangeReply, Proposal, RequestContext};
+use super::answer::{Answer, ChangeReply, Proposal, RequestContext, not_found};
 use super::change::{self, Draft};
 use super::kill::{self, TaskSelector};
 use super::{pod_status, show};
 
 /// Answers a request, or returns the change that the registry must record first.
 pub(super) fn answer(request: PodRequest, context: RequestContext<'_>) -> Result<Answer, MarathonError> {
-    let found = match request {
+    let document = match request {
         PodRequest::Create { pod, force } => return create(context, &pod, force).map(Answer::from),
         PodRequest::Replace { id, pod, force } => {
             return replace(context, &id, &pod, force).map(Answer::from);
@@ -23,18 +24,22 @@ pub(super) fn answer(request: PodRequest, context: RequestContext<'_>) -> Result
         PodRequest::KillInstances { id, instances, path_names_instance, wipe } => {
             return kill_instances(context, &id, instances, path_names_instance, wipe);
         }
-        PodRequest::List => Ok(all(context.state).map(|pod| show::pod(&pod.current)).collect()),
-        PodRequest::Get { id } => find(context, &id).map(|pod| show::pod(&pod.current)),
-        PodRequest::ListStatus => Ok(all(context.state).map(|pod| pod_status::pod(pod, context)).collect()),
-        PodRequest::Status { id } => find(context, &id).map(|pod| pod_status::pod(pod, context)),
-        PodRequest::Versions { id } => find(context, &id).map(|pod| show::versions(pod)),
-        PodRequest::Version { id, version } => find(context, &id).and_then(|pod| {
-            let found = change::version_of(pod, &version).map(show::pod);
+        PodRequest::List => {
+            Document::Definitions(all(context.state).map(|pod| show::pod(&pod.current)).collect())
+        }
+        PodRequest::Get { id } => Document::Definition(show::pod(&find(context, &id)?.current)),
+        PodRequest::ListStatus => {
+            Document::Pods(all(context.state).map(|pod| pod_status::pod(pod, context)).collect())
+        }
+        PodRequest::Status { id } => Document::Pod(Box::new(pod_status::pod(find(context, &id)?, context))),
+        PodRequest::Versions { id } => Document::Versions(show::versions(find(context, &id)?)),
+        PodRequest::Version { id, version } => {
             let missing = || MarathonError::NotFound(format!("Pod '{id}' has no version '{version}'"));
-            found.ok_or_else(missing)
-        }),
+            let found = change::version_of(find(context, &id)?, &version).ok_or_else(missing)?;
+            Document::Definition(show::pod(found))
+        }
     };
-    Ok(Answer::Now(Response::ok(found?)))
+    Ok(Answer::Now(TypedResponse::ok(document)))
 }
 
 fn all(state: &State) -> impl Iterator<Item = &Arc<AppEntry>> {
@@ -67,7 +72,8 @@ fn create(context: RequestContext<'_>, body: &Value, force: bool) -> Result<Prop
         let kind = if stored.current.is_pod() { "A pod" } else { "An app" };
         return Err(MarathonError::Exists(format!("{kind} with id [{}] already exists.", pod.id)));
     }
-    put(context, pod, force, ChangeReply::NewPod)
+    let id = pod.id.clone();
+    put(context, pod, force, |definition| ChangeReply::NewPod { id, definition })
 }
 
 fn replace(
@@ -88,12 +94,12 @@ fn put(
     context: RequestContext<'_>,
     pod: Pod,
     force: bool,
-    reply: fn(Value) -> ChangeReply,
+    reply: impl FnOnce(Definition) -> ChangeReply,
 ) -> Result<Proposal, MarathonError> {
     let id = pod.id.clone();
     let mut draft = Draft::new(context);
     put_given(&mut draft, pod)?;
-    let shown = draft.planned(&id).map(show::pod).unwrap_or_default();
+    let shown = show::pod(draft.planned(&id).ok_or_else(|| not_found(&id))?);
     draft.finish(force, reply(shown))
 }
 
@@ -133,8 +139,10 @@ fn kill_instances(
         None if path_names_instance && reservations.is_empty() => {
             return Err(MarathonError::NotFound(format!("Task '{named}' does not exist")));
         }
-        Some(instance) if path_names_instance => pod_status::instance(instance),
-        _ => found.iter().map(pod_status::instance).collect(),
+        Some(instance) if path_names_instance => {
+            Document::PodInstance(Box::new(pod_status::instance(instance)))
+        }
+        _ => Document::PodInstances(found.iter().map(pod_status::instance).collect()),
     };
     let tasks = found.iter().map(|instance| instance.instance.task_id.clone()).collect();
     Ok(kill::end(tasks, reservations, body))
@@ -161,7 +169,7 @@ pub(super) fn other_kind(id: &str, is_pod: bool) -> MarathonError {
 
 #[cfg(test)]
 mod tests {
-    use mesita_api::marathon::{Done, Embed, Mode, Request};
+    use mesita_api::marathon::{Done, Embed, Mode, Request, Response};
     use mesita_base::time::{Now, Timestamp};
     use mesita_registry::core::{Change, Command, State as RegistryState};
     use serde_json::json;
@@ -173,12 +181,12 @@ mod tests {
     const WEB: &str = "/shop/web";
 
     /// A service framework without a master: it answers requests, and records their changes.
-    struct Desk {
+    struct Framework {
         state: State,
         registry: RegistryState,
     }
 
-    impl Desk {
+    impl Framework {
         fn new(version: u32) -> Self {
             let mut registry = RegistryState::default();
             registry.apply(Command { time: Timestamp::default(), change: Change::RaiseVersion(version) });
@@ -190,10 +198,10 @@ mod tests {
             let (registry, now) = (&self.registry, Now::default());
             let context = RequestContext { state: &self.state, core: &core, registry, now, address: "here" };
             match super::super::answer(request, context)? {
-                Answer::Now(answer) | Answer::Input(_, answer) => Ok(answer),
+                Answer::Now(answer) | Answer::Input(_, answer) => Ok(answer.render()),
                 Answer::Propose(proposal) => {
                     let reply = self.state.apply(proposal.command.clone(), now.wall);
-                    change_response(*proposal, reply)
+                    change_response(*proposal, reply).map(TypedResponse::render)
                 }
             }
         }
@@ -224,69 +232,73 @@ mod tests {
 
     #[test]
     fn pods_are_created_changed_and_deleted() {
-        let mut desk = Desk::new(COMPLETES_SERVICES);
+        let mut framework = Framework::new(COMPLETES_SERVICES);
         let create = PodRequest::Create { pod: web("serve", 2), force: false };
-        let created = desk.ask_pods(create.clone()).expect("created");
+        let created = framework.ask_pods(create.clone()).expect("created");
         assert_eq!(created.done, Done::Created(WEB.to_owned()));
         assert!(created.deployment.is_some() && created.body["version"].is_string(), "{created:?}");
-        let twice = desk.ask_pods(create).expect_err("it exists");
+        let twice = framework.ask_pods(create).expect_err("it exists");
         assert_eq!(twice, MarathonError::Exists(format!("A pod with id [{WEB}] already exists.")));
-        let deployments = desk.ask(Request::Deployments).expect("a list").body;
+        let deployments = framework.ask(Request::Deployments).expect("a list").body;
         assert_eq!(deployments[0]["affectedPods"], json!([WEB]));
         assert_eq!(deployments[0]["steps"][0]["actions"], json!([{ "action": "StartPod", "pod": WEB }]));
         assert_eq!(deployments[0]["currentActions"][0]["action"], "ScalePod");
 
         let replace = |id: &str| PodRequest::Replace { id: id.to_owned(), pod: web("greet", 2), force: true };
-        assert!(matches!(desk.ask_pods(replace("/other")), Err(MarathonError::BadRequest(_))));
-        let changed = desk.ask_pods(replace(WEB)).expect("changed");
+        assert!(matches!(framework.ask_pods(replace("/other")), Err(MarathonError::BadRequest(_))));
+        let changed = framework.ask_pods(replace(WEB)).expect("changed");
         assert_eq!((changed.done, &changed.body["id"]), (Done::Ok, &json!(WEB)));
-        let versions = desk.ask_pods(PodRequest::Versions { id: WEB.to_owned() }).expect("a list").body;
+        let versions = framework.ask_pods(PodRequest::Versions { id: WEB.to_owned() }).expect("a list").body;
         let first = versions[1].as_str().expect("two versions").to_owned();
-        let earlier = desk.ask_pods(PodRequest::Version { id: WEB.to_owned(), version: first });
+        let earlier = framework.ask_pods(PodRequest::Version { id: WEB.to_owned(), version: first });
         let earlier = earlier.expect("a version").body;
         assert_eq!(earlier["containers"][0]["exec"]["command"]["shell"], "serve");
 
-        let removed = desk.ask_pods(PodRequest::Delete { id: WEB.to_owned(), force: true }).expect("removed");
+        let removed =
+            framework.ask_pods(PodRequest::Delete { id: WEB.to_owned(), force: true }).expect("removed");
         assert!(removed.done == Done::Accepted && removed.deployment.is_some());
-        let missing = desk.ask_pods(PodRequest::Status { id: WEB.to_owned() }).expect_err("removed");
+        let missing = framework.ask_pods(PodRequest::Status { id: WEB.to_owned() }).expect_err("removed");
         assert_eq!(missing, MarathonError::NotFound(format!("Pod '{WEB}' does not exist")));
     }
 
     #[test]
     fn pods_are_no_apps_but_can_be_scaled_like_them() {
-        let mut desk = Desk::new(COMPLETES_SERVICES);
-        desk.ask_pods(PodRequest::Create { pod: web("serve", 2), force: false }).expect("created");
-        assert_eq!((desk.apps(false), desk.apps(true)), (vec![], vec![json!(2)]));
-        desk.ask(put_app(json!({ "id": WEB, "instances": 3 }))).expect("scaled");
-        assert_eq!(desk.apps(true), [json!(3)]);
-        let refused = desk.ask(put_app(json!({ "id": WEB, "cmd": "serve" }))).expect_err("a pod");
+        let mut framework = Framework::new(COMPLETES_SERVICES);
+        framework.ask_pods(PodRequest::Create { pod: web("serve", 2), force: false }).expect("created");
+        assert_eq!((framework.apps(false), framework.apps(true)), (vec![], vec![json!(2)]));
+        framework.ask(put_app(json!({ "id": WEB, "instances": 3 }))).expect("scaled");
+        assert_eq!(framework.apps(true), [json!(3)]);
+        let refused = framework.ask(put_app(json!({ "id": WEB, "cmd": "serve" }))).expect_err("a pod");
         assert!(refused.to_string().contains("PUT /v2/pods/shop/web"), "{refused}");
         let removal = Request::DeleteApp { id: WEB.to_owned(), force: true };
-        assert!(matches!(desk.ask(removal), Err(MarathonError::NotFound(_))));
-        desk.ask(put_app(json!({ "id": "/app", "cmd": "serve" }))).expect("created");
+        assert!(matches!(framework.ask(removal), Err(MarathonError::NotFound(_))));
+        framework.ask(put_app(json!({ "id": "/app", "cmd": "serve" }))).expect("created");
         let pod = json!({ "id": "/app", "containers": web("serve", 1)["containers"] });
-        let refused = desk.ask_pods(PodRequest::Replace { id: "/app".to_owned(), pod, force: true });
+        let refused = framework.ask_pods(PodRequest::Replace { id: "/app".to_owned(), pod, force: true });
         assert!(matches!(refused, Err(MarathonError::Exists(_))), "{refused:?}");
     }
 
     #[test]
     fn one_request_deploys_apps_and_pods_of_a_file() {
-        let mut desk = Desk::new(COMPLETES_SERVICES);
+        let mut framework = Framework::new(COMPLETES_SERVICES);
         let apps = vec![json!({ "id": "/app", "cmd": "serve" }), web("serve", 2)];
         let (mode, restart) = (Mode::Replace, Vec::new());
         let put = Request::PutApps { apps, mode, path_names_app: false, force: true, restart };
-        desk.ask(put).expect("deployed");
-        let deployments = desk.ask(Request::Deployments).expect("a list").body;
+        framework.ask(put).expect("deployed");
+        let deployments = framework.ask(Request::Deployments).expect("a list").body;
         assert_eq!(
             (&deployments[0]["affectedApps"], &deployments[0]["affectedPods"]),
             (&json!(["/app"]), &json!([WEB]))
         );
-        assert_eq!(desk.ask_pods(PodRequest::Get { id: WEB.to_owned() }).expect("a pod").body["id"], WEB);
+        assert_eq!(
+            framework.ask_pods(PodRequest::Get { id: WEB.to_owned() }).expect("a pod").body["id"],
+            WEB
+        );
     }
 
     #[test]
     fn what_a_pod_has_reserved_must_not_change() {
-        let mut desk = Desk::new(COMPLETES_SERVICES);
+        let mut framework = Framework::new(COMPLETES_SERVICES);
         let resident = |command: &str, size: u32, cpus: f64| {
             let mut pod = web(command, 1);
             pod["volumes"] = json!([{ "name": "data", "persistent": { "size": size } }]);
@@ -294,10 +306,12 @@ mod tests {
             pod["containers"][0]["resources"] = json!({ "cpus": cpus });
             pod
         };
-        desk.ask_pods(PodRequest::Create { pod: resident("a", 10, 1.0), force: false }).expect("created");
+        framework
+            .ask_pods(PodRequest::Create { pod: resident("a", 10, 1.0), force: false })
+            .expect("created");
         let mut replace = |pod| {
             let request = PodRequest::Replace { id: WEB.to_owned(), pod, force: true };
-            match desk.ask_pods(request) {
+            match framework.ask_pods(request) {
                 Err(MarathonError::Invalid(details)) => {
                     details.into_iter().map(|detail| detail.path).collect()
                 }
@@ -311,8 +325,8 @@ mod tests {
 
     #[test]
     fn an_old_master_would_not_understand_a_pod() {
-        let mut desk = Desk::new(COMPLETES_SERVICES - 1);
-        let refused = desk.ask_pods(PodRequest::Create { pod: web("serve", 1), force: false });
+        let mut framework = Framework::new(COMPLETES_SERVICES - 1);
+        let refused = framework.ask_pods(PodRequest::Create { pod: web("serve", 1), force: false });
         let refused = refused.expect_err("an old master");
         assert!(refused.to_string().contains("upgrade all masters first"), "{refused}");
     }

@@ -8,16 +8,14 @@ use mesita_api::marathon::{MarathonError, PodRequest, Request, SecretRequest};
 use mesita_api::project_scope::ProjectOwnership as _;
 use mesita_api::projects::{ProjectChange, ProjectRequest};
 use mesita_definitions::{ProjectAccess, ids, project_group};
-use serde_json::Value;
+use mesita_messages::apps::GroupStatus;
+use mesita_messages::{Definition, Document};
 
 /// A list in an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::run) enum Listing {
-    /// Things with the id of an app: the pointers to the list, and to the id or the ids in each item.
-    OfApps(&'static str, &'static str),
-    Group,
-    Projects,
-    Volumes,
+    /// Apps, volumes and other things that have their whole names.
+    Objects,
     /// Names of secrets, without this beginning.
     Secrets(String),
 }
@@ -30,17 +28,16 @@ pub(in crate::run) fn check_request(
     let require = |is_own: bool, what: &str| {
         if is_own { Ok(None) } else { Err(MarathonError::Forbidden(access.scope().refusal(what))) }
     };
-    let list = |list, id| Ok(Some(Listing::OfApps(list, id)));
-    let in_group = |id: &str, listing| require(access.has_group(id), id).map(|_| Some(listing));
     match request {
-        Request::ListApps { .. } | Request::ExplainAll => list("/apps", "/id"),
-        Request::Tasks { id: None, .. } => list("/tasks", "/appId"),
-        Request::Deployments => list("", "/affectedApps"),
-        Request::Queue { .. } => list("/queue", "/app/id"),
-        Request::Jobs(JobRequest::List) => list("/jobs", "/id"),
-        Request::GetGroup { id, .. } if id == "/" => Ok(Some(Listing::Group)),
-        Request::Projects(ProjectRequest::List) => Ok(Some(Listing::Projects)),
-        Request::Volumes => Ok(Some(Listing::Volumes)),
+        Request::ListApps { .. }
+        | Request::ExplainAll
+        | Request::Tasks { id: None, .. }
+        | Request::Deployments
+        | Request::Queue { .. }
+        | Request::Jobs(JobRequest::List)
+        | Request::Projects(ProjectRequest::List)
+        | Request::Volumes => Ok(Some(Listing::Objects)),
+        Request::GetGroup { id, .. } if id == "/" => Ok(Some(Listing::Objects)),
         Request::Secrets(SecretRequest::List { folder }) if folder.is_empty() => {
             Ok(Some(Listing::Secrets(String::new())))
         }
@@ -49,10 +46,13 @@ pub(in crate::run) fn check_request(
             Ok(None)
         }
         Request::Info | Request::Leader => Ok(None),
-        Request::GroupApps { group, .. } => in_group(group, Listing::OfApps("/*", "/id")),
-        Request::ListGroupApps { group, .. } => in_group(group, Listing::OfApps("/apps", "/id")),
-        Request::GroupTasks { group } => in_group(group, Listing::OfApps("/tasks", "/appId")),
-        Request::GetGroup { id, .. } => in_group(id, Listing::Group),
+        Request::GroupApps { group, .. }
+        | Request::ListGroupApps { group, .. }
+        | Request::GroupTasks { group }
+        | Request::GetGroup { id: group, .. } => {
+            require(access.has_group(group), group)?;
+            Ok(Some(Listing::Objects))
+        }
         Request::GroupVersions { id } | Request::DeleteGroup { id, .. } => require(access.has_group(id), id),
         Request::GetApp { id, .. }
         | Request::DeleteApp { id, .. }
@@ -114,28 +114,84 @@ fn foreign_part(change: &ProjectChange, access: &ProjectAccess) -> Option<String
     }
 }
 
-/// Removes what belongs to others from an answer.
-pub(in crate::run) fn hide_others(body: &mut Value, listing: &Listing, access: &ProjectAccess) {
-    let mut keep = |list: &str, name: &str, is_own: &dyn Fn(&str) -> bool| {
-        let is_own = |name: &Value| name.as_str().is_some_and(is_own);
-        if let Some(items) = body.pointer_mut(list).and_then(Value::as_array_mut) {
-            items.retain(|item| match item.pointer(name) {
-                Some(Value::Array(names)) => !names.is_empty() && names.iter().all(is_own),
-                name => name.is_some_and(is_own),
-            });
+/// Removes what belongs to others from an answer. Refuses an answer that it cannot filter, so that a new kind of list shows
+/// nothing by accident.
+pub(in crate::run) fn hide_others(
+    document: &mut Document,
+    listing: &Listing,
+    access: &ProjectAccess,
+) -> Result<(), MarathonError> {
+    match (document, listing) {
+        (Document::Apps { apps } | Document::GroupApps { apps }, _) => {
+            apps.retain(|app| is_own_app(&app.definition, access))
         }
-    };
-    match listing {
-        Listing::OfApps(list, id) => keep(list, id, &|id| access.owns_app(id)),
-        Listing::Group => {
-            keep("/groups", "/id", &|id| access.has_group(id));
-            keep("/apps", "/id", &|id| access.owns_app(id));
-            keep("/pods", "/id", &|id| access.owns_app(id));
-            let groups = body.get_mut("groups").and_then(Value::as_array_mut).into_iter().flatten();
-            groups.for_each(|group| hide_others(group, listing, access));
+        (Document::Explanations { apps }, _) => apps.retain(|app| access.owns_app(&app.id)),
+        (Document::Tasks { tasks }, _) => tasks.retain(|task| access.owns_app(&task.app_id)),
+        (Document::Deployments(deployments), _) => deployments.retain(|deployment| {
+            let apps = &deployment.affected_apps;
+            !apps.is_empty() && apps.iter().all(|id| access.owns_app(id))
+        }),
+        (Document::Queue { queue }, _) => {
+            queue.retain(|item| item.app.as_ref().is_some_and(|app| is_own_app(&app.definition, access)))
         }
-        Listing::Projects => keep("/projects", "/name", &|name| is_own_project(name, access)),
-        Listing::Volumes => keep("/volumes", "/name", &|name| access.has_volume(name)),
-        Listing::Secrets(folder) => keep("/array", "", &|name| access.has_secret(&format!("{folder}{name}"))),
+        (Document::Jobs { jobs }, _) => jobs.retain(|job| access.owns_app(&job.id)),
+        (Document::Group(group), _) => hide_in_group(group, access),
+        (Document::Projects { projects }, _) => {
+            projects.retain(|project| is_own_project(&project.name, access))
+        }
+        (Document::Volumes { volumes }, _) => volumes.retain(|volume| access.has_volume(&volume.name)),
+        (Document::SecretNames { names }, Listing::Secrets(folder)) => {
+            names.retain(|name| access.has_secret(&format!("{folder}{name}")))
+        }
+        _ => return Err(MarathonError::Forbidden(access.scope().refusal("this request"))),
+    }
+    Ok(())
+}
+
+fn is_own_app(definition: &Definition, access: &ProjectAccess) -> bool {
+    definition.id().is_some_and(|id| access.owns_app(id))
+}
+
+fn hide_in_group(group: &mut GroupStatus, access: &ProjectAccess) {
+    if let Some(apps) = &mut group.apps {
+        apps.retain(|app| is_own_app(&app.definition, access));
+    }
+    if let Some(pods) = &mut group.pods {
+        pods.retain(|pod| access.owns_app(&pod.id));
+    }
+    if let Some(groups) = &mut group.groups {
+        groups.retain(|inner| access.has_group(&inner.id));
+        for inner in groups {
+            hide_in_group(inner, access);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_definitions::State;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_that_cannot_be_filtered_is_refused() {
+        let access = ProjectAccess::new("shop", &State::default());
+        let mut summaries = Document::Summaries { services: Vec::new() };
+        let outcome = hide_others(&mut summaries, &Listing::Objects, &access);
+        assert!(matches!(outcome, Err(MarathonError::Forbidden(_))), "{outcome:?}");
+    }
+
+    #[test]
+    fn the_root_group_shows_only_the_project() {
+        let group = |id: &str, groups| GroupStatus {
+            id: id.to_owned(),
+            groups: Some(groups),
+            ..GroupStatus::default()
+        };
+        let own = group("/shop", Vec::new());
+        let mut root =
+            Document::Group(Box::new(group("/", vec![own.clone(), group("/shopping", Vec::new())])));
+        hide_others(&mut root, &Listing::Objects, &ProjectAccess::new("shop", &State::default())).unwrap();
+        assert_eq!(root, Document::Group(Box::new(group("/", vec![own]))));
     }
 }

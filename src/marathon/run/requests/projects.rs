@@ -1,9 +1,10 @@
 //! Requests to `/mesita/v1/projects`.
 
 use mesita_api::archives::pin_of;
-use mesita_api::marathon::{App, Done, MarathonError, Response};
+use mesita_api::marathon::{App, Done, MarathonError};
 use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
 use mesita_definitions::{AppSpec, Command, Plan, State};
+use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::RECORDS_PROJECTS;
 use serde_json::{Value, json};
 
@@ -20,36 +21,37 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
     let document = match request {
         ProjectRequest::List => {
             let projects = view.project_names().into_iter().filter_map(|name| view.project_status(name, now));
-            json!({ "projects": projects.collect::<Vec<_>>() })
+            Document::Projects { projects: projects.collect() }
         }
         ProjectRequest::Status { name } => {
             let absent = || MarathonError::NotFound(format!("the cluster has no project {name}"));
-            json!(view.project_status(&name, now).ok_or_else(absent)?)
+            Document::Project(Box::new(view.project_status(&name, now).ok_or_else(absent)?))
         }
         ProjectRequest::Verdict { name, number } => {
             let release = context.state.projects().release(&name, number).ok_or_else(|| {
                 MarathonError::NotFound(format!("the cluster does not know the release {number} of {name}"))
             })?;
-            json!(mesita_definitions::shown_release(release))
+            Document::Release(Box::new(mesita_definitions::shown_release(release)))
         }
         ProjectRequest::Renew { name, one_off } => {
             let absent = || MarathonError::NotFound(format!("{name} has no one-off task {one_off}"));
             let app_id = view.one_off_app(&name, &one_off).ok_or_else(absent)?.to_owned();
-            return Ok(Answer::Input(Input::RenewLease { app_id }, Response::empty(Done::Nothing)));
+            return Ok(Answer::Input(Input::RenewLease { app_id }, TypedResponse::empty(Done::Nothing)));
         }
         ProjectRequest::Change { name, change, is_dry_run, author } => {
             let PlannedRelease { plan, mut receipt } = plan(&name, *change, &author, context)?;
             receipt.warnings.extend(context.core.interruptions(&plan));
+            let receipt = Document::Receipt(Box::new(receipt));
             if !is_dry_run {
                 check_pinned_images(&plan, context.state)?;
                 let (deployment_id, version) = (plan.deployment_id.clone(), plan.version);
-                let proposal = Proposal::new(Command::Put(Box::new(plan)), Response::ok(json!(receipt)));
+                let proposal = Proposal::new(Command::Put(Box::new(plan)), TypedResponse::ok(receipt));
                 return Ok(Proposal { deployment_id, version, ..proposal }.into());
             }
-            json!(receipt)
+            receipt
         }
     };
-    Ok(Answer::Now(Response::ok(document)))
+    Ok(Answer::Now(TypedResponse::ok(document)))
 }
 
 /// Refuses a plan with an image that the masters should keep, but do not. No registry has it, either.

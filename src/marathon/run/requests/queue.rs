@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use mesita_api::v1::value;
 use mesita_definitions::AppEntry;
-use serde_json::{Value, json};
+use mesita_messages::queue::{
+    LaunchDelay, NamedValue, Offer, OffersSummary, QueueItem, QueuedService, Range, RefusedOffer, RejectCount,
+};
 
 use super::answer::RequestContext;
 use super::show;
@@ -24,95 +26,93 @@ const REJECT_REASONS: [&str; 10] = [
     "DeclinedScarceResources",
 ];
 
-/// Returns the launch queue. Its items have no `role`, because the Python package `marathon` accepts only these
-/// members. For the same reason, the definition says why the last task failed, as in `/v2/apps/{id}`: a service that
-/// waits after failures has refused no offer.
-pub(super) fn queue(context: RequestContext<'_>, shows_offers: bool) -> Value {
-    let items = context.core.queue(context.now.mono).into_iter().filter_map(|queued| {
-        let QueuedApp { id, count, delay_seconds: left, rejects, secret_failure } = queued;
-        let entry = context.state.apps().get(id)?;
-        let mut summary = reject_summary(rejects);
-        // Marathon has no such stage. It comes first, because the framework asks for no offers before it has passed.
-        if let Some(failure) = secret_failure {
-            summary.insert(0, json!({ "reason": failure.to_string(), "declined": 0, "processed": 0 }));
-        }
-        let offers = rejects.iter();
-        let offers = offers.filter_map(|(host, reject)| Some((context.core.unused_offer(host)?, reject)));
-        let (kind, mut definition) = if entry.current.is_pod() {
-            ("pod", show::pod(&entry.current))
-        } else {
-            ("app", show::definition(&entry.current))
-        };
-        if let Some(failure) = &entry.last_failure {
-            definition["lastTaskFailure"] = show::last_failure(id, failure);
-        }
-        let mut item = json!({
-            kind: definition,
-            "count": count,
-            "delay": { "timeLeftSeconds": left, "overdue": left == 0 },
-            "since": show::stamp(since(entry)),
-            "processedOffersSummary": {
-                "processedOffersCount": rejects.len(), "unusedOffersCount": rejects.len(),
-                "rejectSummaryLastOffers": summary, "rejectSummaryLaunchAttempt": summary,
-            },
-        });
-        if let Some(last) = offers.clone().map(|(unused, _)| unused.time).max() {
-            item["processedOffersSummary"]["lastUnusedOfferAt"] = json!(last.rfc3339_millis());
-        }
-        if shows_offers {
-            item["lastUnusedOffers"] = offers.map(|(unused, reject)| unused_offer(unused, reject)).collect();
-        }
-        Some(item)
-    });
-    json!({ "queue": items.collect::<Vec<_>>() })
+/// Returns the launch queue.
+pub(super) fn queue(context: RequestContext<'_>, shows_offers: bool) -> Vec<QueueItem> {
+    let queued = context.core.queue(context.now.mono).into_iter();
+    queued.filter_map(|queued| item(queued, context, shows_offers)).collect()
 }
 
-/// Returns the JSON of an offer that an app refused.
-fn unused_offer(unused: &UnusedOffer, reject: &Reject) -> Value {
+/// Describes a service that waits. `None` if it was removed, and the core does not know that yet.
+fn item(queued: QueuedApp<'_>, context: RequestContext<'_>, shows_offers: bool) -> Option<QueueItem> {
+    let QueuedApp { id, count, delay_seconds, rejects, secret_failure } = queued;
+    let entry = context.state.apps().get(id)?;
+    let mut summary = reject_summary(rejects);
+    // Marathon has no such stage. It comes first, because the framework asks for no offers before it has passed.
+    if let Some(failure) = secret_failure {
+        summary.insert(0, RejectCount { reason: failure.to_string(), declined: 0, processed: 0 });
+    }
+    let offers = rejects.iter().filter_map(|(host, reject)| Some((context.core.unused_offer(host)?, reject)));
+    let last_refusal = offers.clone().map(|(unused, _)| unused.time).max();
+    let mut item = QueueItem {
+        count,
+        delay: Some(LaunchDelay { time_left_seconds: delay_seconds, overdue: delay_seconds == 0 }),
+        since: show::stamp(since(entry)),
+        processed_offers_summary: OffersSummary {
+            processed_offers_count: rejects.len(),
+            unused_offers_count: rejects.len(),
+            reject_summary_last_offers: summary.clone(),
+            reject_summary_launch_attempt: summary,
+            last_unused_offer_at: last_refusal.map(|time| time.rfc3339_millis()),
+        },
+        ..QueueItem::default()
+    };
+    let last_task_failure = entry.last_failure.as_ref().map(|failure| show::last_failure(id, failure));
+    if entry.current.is_pod() {
+        item.pod = Some(QueuedService { definition: show::pod(&entry.current), last_task_failure });
+    } else {
+        item.app = Some(QueuedService { definition: show::definition(&entry.current), last_task_failure });
+    }
+    if shows_offers {
+        item.last_unused_offers = Some(offers.map(|(unused, reject)| unused_offer(unused, reject)).collect());
+    }
+    Some(item)
+}
+
+/// Describes an offer that an app refused.
+fn unused_offer(unused: &UnusedOffer, reject: &Reject) -> RefusedOffer {
     let UnusedOffer { offer, time } = unused;
     let resources = offer.resources.iter().map(|resource| {
         let reserved = resource.reservations.last().and_then(|reservation| reservation.role.as_deref());
         let role = reserved.or(resource.role.as_deref()).unwrap_or("*");
-        let (scalar, ranges, set) = (&resource.scalar, &resource.ranges, &resource.set);
-        with_value(json!({ "name": resource.name, "role": role }), scalar, ranges, set)
-    });
-    let attributes = offer.attributes.iter().map(|attribute| {
-        let mut shown = json!({ "name": attribute.name });
-        if let Some(text) = &attribute.text {
-            shown["text"] = json!(text.value);
+        NamedValue {
+            role: Some(role.to_owned()),
+            ..named_value(&resource.name, &resource.scalar, &resource.ranges, &resource.set)
         }
-        with_value(shown, &attribute.scalar, &attribute.ranges, &attribute.set)
+    });
+    let attributes = offer.attributes.iter().map(|attribute| NamedValue {
+        text: attribute.text.as_ref().map(|text| text.value.clone()),
+        ..named_value(&attribute.name, &attribute.scalar, &attribute.ranges, &attribute.set)
     });
     // A reason that Marathon does not have is shown in words.
     let reason = reject.reason.name().map_or_else(|| reject.to_string(), str::to_owned);
-    json!({
-        "offer": {
-            "id": offer.id.value, "hostname": offer.hostname, "agentId": offer.agent_id.value,
-            "resources": resources.collect::<Vec<_>>(), "attributes": attributes.collect::<Vec<_>>(),
+    RefusedOffer {
+        offer: Offer {
+            id: offer.id.value.clone(),
+            hostname: offer.hostname.clone(),
+            agent_id: offer.agent_id.value.clone(),
+            resources: resources.collect(),
+            attributes: attributes.collect(),
         },
-        "reason": [reason],
-        "timestamp": time.rfc3339_millis(),
-    })
+        reason: vec![reason],
+        timestamp: time.rfc3339_millis(),
+    }
 }
 
-/// Adds the value of a resource or an attribute, which has one of these forms.
-fn with_value(
-    mut shown: Value,
+/// Describes what resources and attributes have in common.
+fn named_value(
+    name: &str,
     scalar: &Option<value::Scalar>,
     ranges: &Option<value::Ranges>,
     set: &Option<value::Set>,
-) -> Value {
-    if let Some(scalar) = scalar {
-        shown["scalar"] = json!(scalar.value);
+) -> NamedValue {
+    let range = |range: &value::Range| Range { begin: range.begin, end: range.end };
+    NamedValue {
+        name: name.to_owned(),
+        scalar: scalar.as_ref().map(|scalar| scalar.value),
+        ranges: ranges.as_ref().map(|ranges| ranges.range.iter().map(range).collect()),
+        set: set.as_ref().map(|set| set.item.clone()),
+        ..NamedValue::default()
     }
-    if let Some(ranges) = ranges {
-        let ranges = ranges.range.iter().map(|range| json!({ "begin": range.begin, "end": range.end }));
-        shown["ranges"] = ranges.collect();
-    }
-    if let Some(set) = set {
-        shown["set"] = json!(set.item);
-    }
-    shown
 }
 
 /// Since when an app waits: the last change of its definition, or the last failure of one of its tasks.
@@ -122,15 +122,16 @@ fn since(entry: &AppEntry) -> i64 {
 }
 
 /// Counts for each reason how many offers were checked, and how many were refused.
-fn reject_summary(rejects: &BTreeMap<String, Reject>) -> Vec<Value> {
+fn reject_summary(rejects: &BTreeMap<String, Reject>) -> Vec<RejectCount> {
     let ended = |stage: &str| rejects.values().filter(|reject| reject.reason.name() == Some(stage)).count();
     let mut left = rejects.len();
     REJECT_REASONS
         .iter()
         .map(|stage| {
-            let (processed, declined) = (left, ended(stage));
+            let processed = left;
+            let declined = ended(stage);
             left -= declined;
-            json!({ "reason": stage, "declined": declined, "processed": processed })
+            RejectCount { reason: (*stage).to_owned(), declined, processed }
         })
         .collect()
 }
@@ -139,6 +140,7 @@ fn reject_summary(rejects: &BTreeMap<String, Reject>) -> Vec<Value> {
 mod tests {
     use mesita_api::v1;
     use mesita_base::time::Timestamp;
+    use serde_json::json;
 
     use super::*;
     use crate::core::RejectReason;
@@ -172,7 +174,7 @@ mod tests {
         });
         let timestamp = "1970-01-01T00:00:00.000Z";
         let shown = json!({ "offer": offer, "reason": ["InsufficientCpus"], "timestamp": timestamp });
-        assert_eq!(unused_offer(&unused, &reject), shown);
+        assert_eq!(json!(unused_offer(&unused, &reject)), shown);
     }
 
     #[test]
@@ -185,12 +187,9 @@ mod tests {
             reject("d", RejectReason::InsufficientPorts),
         ];
         let reject_summary = reject_summary(&rejects.into());
-        let shown: Vec<(&str, u64, u64)> = reject_summary
+        let shown: Vec<(&str, usize, usize)> = reject_summary
             .iter()
-            .map(|stage| {
-                let number = |key: &str| stage[key].as_u64().expect("a number");
-                (stage["reason"].as_str().expect("a text"), number("processed"), number("declined"))
-            })
+            .map(|stage| (stage.reason.as_str(), stage.processed, stage.declined))
             .filter(|(_, processed, declined)| *declined > 0 || *processed == 0)
             .collect();
         assert_eq!(

@@ -2,62 +2,69 @@
 
 use std::sync::Arc;
 
-use mesita_api::marathon::{
-    Embed, Explanation, MarathonError, Request, Response, Selector, TaskOnAgent, TaskStatus,
-};
+use mesita_api::marathon::{Embed, Explanation, MarathonError, Request, Selector, TaskOnAgent, TaskStatus};
 use mesita_api::v1::TaskState;
-use mesita_definitions::{Deployment, STOPPING_TASKS};
+use mesita_definitions::Deployment;
+use mesita_messages::apps::AppStatus;
+use mesita_messages::services::DetailedExplanation;
+use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::Standing;
-use serde_json::{Value, json};
 
 use super::answer::{RequestContext, find_service, require_group};
 use super::{addresses, change, group_views, info, queue, show, summaries, volumes};
 use crate::core::{ClusterAgent, TaskView};
 
-pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Response, MarathonError> {
+pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<TypedResponse, MarathonError> {
     let find = |id: &str| find_service(context, id, false);
-    let body = match request {
+    let document = match request {
         Request::ListApps { cmd, id, labels, embed } => {
-            json!({ "apps": filtered_apps(context, embed, id.as_deref(), cmd.as_deref(), &labels) })
+            Document::Apps { apps: filtered_apps(context, embed, id.as_deref(), cmd.as_deref(), &labels) }
         }
-        Request::GroupApps { group, embed } => json!({ "*": apps(context, embed, below(context, &group)?) }),
+        Request::GroupApps { group, embed } => {
+            Document::GroupApps { apps: apps(context, embed, below(context, &group)?) }
+        }
         Request::ListGroupApps { group, embed } => {
-            json!({ "apps": apps(context, embed, below(context, &group)?) })
+            Document::Apps { apps: apps(context, embed, below(context, &group)?) }
         }
         Request::GetApp { id, embed } => {
             let entry = find_service(context, &id, embed.pods_as_apps)?;
             let embed = Embed { tasks: true, last_failure: true, ..of_apps(embed) };
-            json!({ "app": show::app(&id, entry, context, &show::locks(context.state), embed) })
+            let app = show::app(&id, entry, context, &show::locks(context.state), embed);
+            Document::App { app: Box::new(app) }
         }
         Request::GetGroup { id, version, embed } => {
-            group_views::group(context, &id, version.as_deref(), embed)?
+            Document::Group(Box::new(group_views::group(context, &id, version.as_deref(), embed)?))
         }
-        Request::GroupVersions { id } => group_views::versions(context, &id)?,
-        Request::Versions { id } => json!({ "versions": show::versions(find(&id)?) }),
+        Request::GroupVersions { id } => Document::Versions(group_views::versions(context, &id)?),
+        Request::Versions { id } => Document::AppVersions { versions: show::versions(find(&id)?) },
         Request::Version { id, version } => {
             let found = change::version_of(find(&id)?, &version);
-            show::definition(found.ok_or_else(|| change::no_version(&id, &version))?)
+            Document::Definition(show::definition(found.ok_or_else(|| change::no_version(&id, &version))?))
         }
         Request::Tasks { id, status } => tasks(context, id.as_deref(), &status)?,
         Request::TaskAddresses { id, container_networks } => {
-            let text = addresses::of_tasks(context, id.as_deref(), &container_networks);
-            return text.map(Response::text);
+            Document::Text(addresses::of_tasks(context, id.as_deref(), &container_networks)?)
         }
         Request::GroupTasks { group } => group_tasks(context, &group)?,
         Request::Deployments => {
             let shown = |one: &Arc<Deployment>| show::deployment(one, context.state, context.core);
-            context.state.deployments().values().map(shown).collect()
+            Document::Deployments(context.state.deployments().values().map(shown).collect())
         }
-        Request::Queue { last_unused_offers } => queue::queue(context, last_unused_offers),
-        Request::Info => info::info(context),
-        Request::Volumes => volumes::list(context),
-        Request::Leader => json!({ "leader": context.address }),
+        Request::Queue { last_unused_offers } => {
+            Document::Queue { queue: queue::queue(context, last_unused_offers) }
+        }
+        Request::Info => Document::Info(info::info(context)),
+        Request::Volumes => Document::Volumes { volumes: volumes::list(context) },
+        Request::Leader => Document::Leader { leader: context.address.to_owned() },
         Request::Explain { id } => explain_one(&id, context)?,
         Request::ExplainAll => {
-            let (ids, agents) = (context.state.apps().keys(), cluster_agents(context.registry));
-            json!({ "apps": ids.map(|id| explanation(id, context, &agents)).collect::<Vec<_>>() })
+            let agents = cluster_agents(context.registry);
+            let explanations = context.state.apps().keys().map(|id| explanation(id, context, &agents));
+            Document::Explanations { apps: explanations.collect() }
         }
-        Request::ServiceSummaries => summaries::of_all(context, &cluster_agents(context.registry)),
+        Request::ServiceSummaries => {
+            Document::Summaries { services: summaries::of_all(context, &cluster_agents(context.registry)) }
+        }
         // `answer::answer` and `Handle` handle these requests themselves. They are listed, so that a new request without
         // an answer does not compile.
         Request::PutApps { .. }
@@ -79,18 +86,15 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
             return Err(MarathonError::NotImplemented("this request does not only read".to_owned()));
         }
     };
-    Ok(Response::ok(body))
+    Ok(TypedResponse::ok(document))
 }
 
 /// The explanation of an app, with the tasks whose grace periods its change may wait for.
-fn explain_one(id: &str, context: RequestContext<'_>) -> Result<Value, MarathonError> {
+fn explain_one(id: &str, context: RequestContext<'_>) -> Result<Document, MarathonError> {
     find_service(context, id, true)?;
-    let mut document = json!(explanation(id, context, &cluster_agents(context.registry)));
-    let stopping = context.core.view().stopping_tasks(id);
-    if !stopping.is_empty() {
-        document[STOPPING_TASKS] = json!(stopping);
-    }
-    Ok(document)
+    let explanation = explanation(id, context, &cluster_agents(context.registry));
+    let stopping_tasks = context.core.view().stopping_tasks(id);
+    Ok(Document::Explanation(Box::new(DetailedExplanation { explanation, stopping_tasks })))
 }
 
 /// Why an app does not run as it should.
@@ -136,7 +140,7 @@ fn filtered_apps(
     id: Option<&str>,
     cmd: Option<&str>,
     labels: &[Selector],
-) -> Vec<Value> {
+) -> Vec<AppStatus> {
     let contains = |text: &str, part: Option<&str>| {
         part.is_none_or(|part| text.to_lowercase().contains(&part.to_lowercase()))
     };
@@ -155,7 +159,7 @@ fn of_apps(embed: Embed) -> Embed {
     Embed { counts: true, deployments: true, ..embed }
 }
 
-fn apps(context: RequestContext<'_>, embed: Embed, is_wanted: impl Fn(&str) -> bool) -> Vec<Value> {
+fn apps(context: RequestContext<'_>, embed: Embed, is_wanted: impl Fn(&str) -> bool) -> Vec<AppStatus> {
     let embed = of_apps(embed);
     let apps = context.state.apps().iter();
     let apps = apps.filter(|(id, entry)| (embed.pods_as_apps || !entry.current.is_pod()) && is_wanted(id));
@@ -175,23 +179,23 @@ fn tasks(
     context: RequestContext<'_>,
     id: Option<&str>,
     status: &[TaskStatus],
-) -> Result<Value, MarathonError> {
+) -> Result<Document, MarathonError> {
     if let Some(id) = id {
         find_service(context, id, false)?;
     }
     let mut tasks = context.core.tasks(id);
     tasks.retain(|task| !task.instance.is_pod());
     tasks.retain(|task| status.is_empty() || status.iter().any(|status| is_in(task, *status)));
-    Ok(json!({ "tasks": show::tasks(&tasks) }))
+    Ok(Document::Tasks { tasks: show::tasks(&tasks) })
 }
 
 /// Lists the tasks of all apps in a group.
-fn group_tasks(context: RequestContext<'_>, group: &str) -> Result<Value, MarathonError> {
+fn group_tasks(context: RequestContext<'_>, group: &str) -> Result<Document, MarathonError> {
     let is_below = below(context, group)?;
     let apps = context.state.apps().iter().filter(|(_, entry)| !entry.current.is_pod());
     let ids = apps.map(|(id, _)| id).filter(|id| is_below(id));
     let tasks: Vec<TaskView<'_>> = ids.flat_map(|id| context.core.tasks(Some(id))).collect();
-    Ok(json!({ "tasks": show::tasks(&tasks) }))
+    Ok(Document::Tasks { tasks: show::tasks(&tasks) })
 }
 
 fn is_in(task: &TaskView<'_>, status: TaskStatus) -> bool {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use mesita_api::marathon::{Done, MarathonError, Response, SecretRequest};
+use mesita_api::marathon::{Done, MarathonError, SecretRequest};
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_definitions::{
     AppSpec, AppVersion, Command, MAX_SECRETS, SealedSecret, SecretChange, needed_secrets,
 };
+use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::COMPLETES_SERVICES;
-use serde_json::json;
 
 use super::answer::{Proposal, RequestContext};
 
@@ -64,8 +64,8 @@ fn store(
     }
     let created = Done::Created(format!("{SECRETS_PATH}/{name}"));
     let response = match is_new {
-        true => Response { done: created, body: json!({}), deployment: None },
-        false => Response::empty(Done::Nothing),
+        true => TypedResponse { done: created, document: Document::EmptyObject {}, deployment: None },
+        false => TypedResponse::empty(Done::Nothing),
     };
     let same = secrets.get(&name).filter(|stored| stored.sealed == sealed);
     let changed_ns = same.map_or_else(|| context.now.wall.nanos(), |stored| stored.changed_ns);
@@ -86,7 +86,7 @@ fn remove(context: RequestContext<'_>, name: String, force: bool) -> Result<Prop
             "these apps need the secret {name}: {listed}{more}. Remove it from them first, or use force"
         )));
     }
-    Ok(Proposal::new(Command::Secrets(SecretChange::Remove { name }), Response::empty(Done::Nothing)))
+    Ok(Proposal::new(Command::Secrets(SecretChange::Remove { name }), TypedResponse::empty(Done::Nothing)))
 }
 
 /// The apps and pods that need a secret.

@@ -3,7 +3,7 @@
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
 use mesita_definitions::AppVersion;
-use serde_json::{Map, Value, json};
+use mesita_messages::apps::{LifeTime, SelectionStats, Stats, StatsCounts, TaskStats};
 
 use crate::core::TaskView;
 
@@ -29,54 +29,50 @@ impl CountedTask {
     }
 }
 
-/// A group of tasks: its name, and the test for its tasks.
-type Group<'a> = (&'static str, &'a dyn Fn(&CountedTask) -> bool);
-
 /// Returns statistics of all tasks, and of the tasks before and after the last changes. Omits groups without tasks.
-pub(super) fn stats(tasks: &[TaskView<'_>], version: &AppVersion, now: Timestamp) -> Value {
+pub(super) fn stats(tasks: &[TaskView<'_>], version: &AppVersion, now: Timestamp) -> TaskStats {
     count(&tasks.iter().map(CountedTask::new).collect::<Vec<_>>(), version, now)
 }
 
-fn count(tasks: &[CountedTask], version: &AppVersion, now: Timestamp) -> Value {
-    let (scaled, configured) = (version.last_scaling_ns, version.last_config_change_ns);
-    let groups: [Group<'_>; 4] = [
-        ("startedAfterLastScaling", &|task| task.version_ns >= scaled),
-        ("withLatestConfig", &|task| task.version_ns >= configured),
-        ("withOutdatedConfig", &|task| task.version_ns < configured),
-        ("totalSummary", &|_| true),
-    ];
-    let mut shown = Map::new();
-    for (name, belongs) in groups {
-        let tasks: Vec<CountedTask> = tasks.iter().filter(|task| belongs(task)).copied().collect();
-        if !tasks.is_empty() {
-            shown.insert(name.to_owned(), json!({ "stats": summary(&tasks, now) }));
-        }
+fn count(tasks: &[CountedTask], version: &AppVersion, now: Timestamp) -> TaskStats {
+    let select = |belongs: &dyn Fn(&CountedTask) -> bool| {
+        let selected: Vec<CountedTask> = tasks.iter().copied().filter(belongs).collect();
+        if selected.is_empty() { None } else { Some(SelectionStats { stats: summary(&selected, now) }) }
+    };
+    TaskStats {
+        started_after_last_scaling: select(&|task| task.version_ns >= version.last_scaling_ns),
+        with_latest_config: select(&|task| task.version_ns >= version.last_config_change_ns),
+        with_outdated_config: select(&|task| task.version_ns < version.last_config_change_ns),
+        total_summary: select(&|_| true),
     }
-    Value::Object(shown)
 }
 
-fn summary(tasks: &[CountedTask], now: Timestamp) -> Value {
+fn summary(tasks: &[CountedTask], now: Timestamp) -> Stats {
     let count =
         |is_counted: &dyn Fn(&CountedTask) -> bool| tasks.iter().filter(|task| is_counted(task)).count();
-    let mut shown = json!({ "counts": {
-        "staged": count(&|task| matches!(task.state, TaskState::TaskStaging | TaskState::TaskStarting)),
-        "running": count(&|task| task.state == TaskState::TaskRunning),
-        "healthy": count(&|task| task.is_healthy == Some(true)),
-        "unhealthy": count(&|task| task.is_healthy == Some(false)),
-    } });
+    let counts = StatsCounts {
+        staged: count(&|task| matches!(task.state, TaskState::TaskStaging | TaskState::TaskStarting)),
+        running: count(&|task| task.state == TaskState::TaskRunning),
+        healthy: count(&|task| task.is_healthy == Some(true)),
+        unhealthy: count(&|task| task.is_healthy == Some(false)),
+    };
+    let mut shown = Stats { counts, life_time: None };
     let started = tasks.iter().filter_map(|task| task.started);
     let mut lives: Vec<f64> = started.map(|started| now.since(started).as_secs_f64()).collect();
     lives.sort_by(f64::total_cmp);
     if let (Some(low), Some(high)) = (lives.get((lives.len().max(1) - 1) / 2), lives.get(lives.len() / 2)) {
         let number = u32::try_from(lives.len()).unwrap_or(u32::MAX);
         let average = lives.iter().sum::<f64>() / f64::from(number);
-        shown["lifeTime"] = json!({ "averageSeconds": average, "medianSeconds": f64::midpoint(*low, *high) });
+        shown.life_time =
+            Some(LifeTime { average_seconds: average, median_seconds: f64::midpoint(*low, *high) });
     }
     shown
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn at(seconds: i64) -> Timestamp {
@@ -102,7 +98,7 @@ mod tests {
             last_config_change_ns: at(20).nanos(),
             ..AppVersion::default()
         };
-        let shown = count(&tasks, &version, at(41));
+        let shown = json!(count(&tasks, &version, at(41)));
         let total = &shown["totalSummary"]["stats"];
         assert_eq!(total["counts"], json!({ "staged": 1, "running": 3, "healthy": 1, "unhealthy": 1 }));
         assert_eq!(total["lifeTime"], json!({ "averageSeconds": 20.0, "medianSeconds": 20.0 }));
@@ -110,6 +106,6 @@ mod tests {
         assert_eq!(shown["withLatestConfig"]["stats"]["lifeTime"]["medianSeconds"], 15.0);
         let scaled = &shown["startedAfterLastScaling"]["stats"];
         assert_eq!((&scaled["counts"]["staged"], scaled.get("lifeTime")), (&json!(1), None));
-        assert_eq!(count(&[], &version, at(41)), json!({}), "groups without tasks are left out");
+        assert_eq!(json!(count(&[], &version, at(41))), json!({}), "groups without tasks are left out");
     }
 }

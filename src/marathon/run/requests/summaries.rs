@@ -1,4 +1,4 @@
-//! The state of all services in a few words, for the web page.
+//! The state of all services in a few words, for the web page and for alerts.
 
 use mesita_api::jobs::SCHEDULE;
 use mesita_api::marathon::ServiceFacts;
@@ -8,7 +8,7 @@ use mesita_api::v1::TaskState;
 use mesita_base::address::host_port;
 use mesita_definitions::AppEntry;
 use mesita_definitions::jobs::failed_run;
-use serde_json::{Value, json};
+use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
 
 use super::answer::RequestContext;
 use super::{read, show};
@@ -26,9 +26,10 @@ const MAX_COMPARISONS: usize = 50_000;
 const MAX_ADDRESSES: usize = 2;
 
 /// Summarizes every app and pod. Services that do not run as they should have their reasons.
-pub(super) fn of_all(context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -> Value {
+pub(super) fn of_all(context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -> Vec<ServiceSummary> {
     let locks = show::locks(context.state);
-    let (mut services, mut explained) = (Vec::new(), 0);
+    let mut services = Vec::new();
+    let mut explained = 0;
     for (id, entry) in context.state.apps() {
         let (mut service, has_reasons) = summary(id, entry, context, locks.contains_key(id.as_str()));
         if has_reasons && explained < MAX_EXPLAINED_SERVICES {
@@ -36,18 +37,25 @@ pub(super) fn of_all(context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -
             let is_compared = explained * agents.len() <= MAX_COMPARISONS;
             explain(id, &mut service, context, if is_compared { agents } else { &[] });
         }
-        if service["isJob"] == true {
+        if service.is_job {
             add_failed_run(id, &mut service, context);
         }
         services.push(service);
     }
-    json!({ "services": services })
+    services
 }
 
 /// Returns the summary of a service, and whether it needs reasons.
-fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying: bool) -> (Value, bool) {
-    let (core, app) = (context.core, context.core.app(id));
-    let (counts, tasks) = (core.counts(id), core.tasks(Some(id)));
+fn summary(
+    id: &str,
+    entry: &AppEntry,
+    context: RequestContext<'_>,
+    is_deploying: bool,
+) -> (ServiceSummary, bool) {
+    let core = context.core;
+    let app = core.app(id);
+    let counts = core.counts(id);
+    let tasks = core.tasks(Some(id));
     let ended = |succeeded| core.ended(id).filter(|ended| ended.end.succeeded == succeeded).count() as u64;
     let is_outdated = |task: &&TaskView<'_>| task.instance.version_ns < entry.current.last_config_change_ns;
     let facts = ServiceFacts {
@@ -64,23 +72,25 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
         stopped: core.ended(id).filter(|ended| was_stopped_in_engine(&ended.end.message)).count() as u64,
         outdated: tasks.iter().filter(is_outdated).count() as u64,
     };
-    let label = |name: &str| app.and_then(|app| app.definition.labels.get(name));
-    let shown = json!({
-        "id": id,
-        "project": label(PROJECT),
-        "name": label(SERVICE),
-        "isPod": entry.current.is_pod(),
-        "isJob": facts.is_job,
-        "status": facts.status(),
-        "role": tasks.iter().find_map(TaskView::role),
-        "instances": facts.instances,
-        "running": facts.running,
-        "staged": counts.staged,
-        "healthy": facts.has_checks.then_some(facts.healthy),
-        "unhealthy": facts.unhealthy,
-        "addresses": addresses(&tasks),
-        "version": show::stamp(entry.current.version_ns),
-    });
+    let label = |name: &str| app.and_then(|app| app.definition.labels.get(name)).cloned();
+    let shown = ServiceSummary {
+        id: id.to_owned(),
+        project: label(PROJECT),
+        name: label(SERVICE),
+        is_pod: entry.current.is_pod(),
+        is_job: facts.is_job,
+        status: ServiceStatus::of(&facts),
+        role: tasks.iter().find_map(TaskView::role),
+        instances: facts.instances,
+        running: facts.running,
+        staged: counts.staged,
+        healthy: facts.has_checks.then_some(facts.healthy),
+        unhealthy: facts.unhealthy,
+        addresses: addresses(&tasks),
+        version: show::stamp(entry.current.version_ns),
+        reasons: None,
+        diagnosis: None,
+    };
     // A service that fails again and again looks settled between two failures.
     let fails_often = core.recent_end_count(id, context.now.mono) > 0;
     let has_reasons = !facts.is_settled() || facts.failed > 0 || facts.outdated > 0 || fails_often;
@@ -88,30 +98,33 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
 }
 
 /// Adds why a service does not run as it should.
-fn explain(id: &str, service: &mut Value, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) {
+fn explain(id: &str, service: &mut ServiceSummary, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) {
     let mut explanation = read::explanation(id, context, agents);
     explanation.reasons.truncate(MAX_REASONS);
-    service["reasons"] = json!(explanation.reasons);
-    service["blocked"] = json!(explanation.blocked);
-    service["remedy"] = json!(explanation.remedy);
-    service["recentEnds"] = json!(explanation.recent_ends);
     // The page offers the rollback beside a failure, but not while a deployment makes progress.
-    let has_failed = ["failed", "unhealthy", "outdated"].iter().any(|status| service["status"] == *status)
-        || explanation.recent_ends > 0
-        || explanation.blocked.is_some();
-    let previous =
-        service["project"].as_str().and_then(|name| context.state.projects().previous_release(name));
-    if let Some(previous) = previous.filter(|_| has_failed) {
-        service["previousRelease"] = previous.number.into();
+    let has_failed =
+        matches!(service.status, ServiceStatus::Failed | ServiceStatus::Unhealthy | ServiceStatus::Outdated)
+            || explanation.recent_ends > 0
+            || explanation.blocked.is_some();
+    let mut previous_release = None;
+    if has_failed && let Some(project) = &service.project {
+        previous_release = context.state.projects().previous_release(project).map(|release| release.number);
     }
+    service.reasons = Some(explanation.reasons);
+    service.diagnosis = Some(Diagnosis {
+        blocked: explanation.blocked,
+        remedy: explanation.remedy,
+        recent_ends: explanation.recent_ends,
+        previous_release,
+    });
 }
 
 /// Lets a job count as failed while its last run has.
-fn add_failed_run(id: &str, service: &mut Value, context: RequestContext<'_>) {
+fn add_failed_run(id: &str, service: &mut ServiceSummary, context: RequestContext<'_>) {
     if let Some((number, end)) = context.state.jobs().by_id().get(id).and_then(|job| failed_run(job)) {
-        service["status"] = "failed".into();
-        service["reasons"] =
-            json!([format!("run {number} ended at {}: {}", end.time.0.rfc3339_millis(), end.message)]);
+        service.status = ServiceStatus::Failed;
+        service.reasons =
+            Some(vec![format!("run {number} ended at {}: {}", end.time.0.rfc3339_millis(), end.message)]);
     }
 }
 

@@ -2,15 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use mesita_api::marathon::{Done, MarathonError, Response};
+use mesita_api::marathon::{Done, MarathonError};
 use mesita_definitions::{Command, LocalVolume, Reservation, ReservationChange};
-use serde_json::{Value, json};
+use mesita_messages::TypedResponse;
+use mesita_messages::volumes::VolumeStatus;
 
 use super::answer::{Proposal, RequestContext};
 
-pub(super) fn list(context: RequestContext<'_>) -> Value {
+pub(super) fn list(context: RequestContext<'_>) -> Vec<VolumeStatus> {
     let users = context.core.volume_users();
-    let shown = |name: &str, host: &str, agent_id: &str, user: Option<&str>| json!({ "name": name, "host": host, "slaveId": agent_id, "taskId": user, "copies": context.core.view().old_copies(name), "transfer": context.core.view().transfer_of(name).map(|transfer| transfer.number) });
+    let shown = |name: &str, host: &str, agent_id: &str, user: Option<&str>| VolumeStatus {
+        name: name.to_owned(),
+        host: host.to_owned(),
+        slave_id: agent_id.to_owned(),
+        task_id: user.map(str::to_owned),
+        copies: Some(context.core.view().old_copies(name)),
+        transfer: context.core.view().transfer_of(name).map(|transfer| transfer.number),
+    };
     let named = context.state.volumes().values().map(|volume| {
         let user = users.get(volume.name.as_str()).copied();
         shown(&volume.name, &volume.host, &volume.agent_id, user)
@@ -20,7 +28,7 @@ pub(super) fn list(context: RequestContext<'_>) -> Value {
         let user = tasks.get(reservation.instance_id.as_str()).copied();
         shown(&volume.persistence_id, &reservation.host, &reservation.agent_id, user)
     });
-    json!({ "volumes": named.chain(persistent).collect::<Vec<_>>() })
+    named.chain(persistent).collect()
 }
 
 /// The persistent volumes that no user has given up, with their reservations. Those that a move has left are only copies.
@@ -72,5 +80,5 @@ pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Proposal
     if let Some(task) = user {
         return Err(MarathonError::BadRequest(format!("the task {task} uses the volume {name}; {remedy}")));
     }
-    Ok(Proposal::new(command, Response::empty(Done::Nothing)))
+    Ok(Proposal::new(command, TypedResponse::empty(Done::Nothing)))
 }
