@@ -4,7 +4,7 @@ use mesita_api::ApiError;
 use mesita_base::text::without_passwords;
 use mesita_node::settings::Problem;
 
-use crate::Exit;
+use crate::{Exit, older_clusters};
 
 /// The result of a command, or of one of its steps.
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
@@ -52,8 +52,7 @@ impl ClientError {
     #[must_use]
     pub fn not_found(message: impl Into<String>) -> Self {
         let message = message.into();
-        // Every version answers an unknown route with these words, and commands ask only for routes that their own version has.
-        match message.strip_prefix("mesita has no endpoint ").filter(|path| path.starts_with("\"/mesita/")) {
+        match older_clusters::unknown_route(&message) {
             Some(path) => Self::unsupported(Exit::NotFound, format!("the cluster does not serve {path}"))
                 .hint("if it has an earlier version, upgrade all its nodes"),
             None => Self::with(Exit::NotFound, message),

@@ -23,6 +23,8 @@ pub mod local;
 #[cfg(feature = "commands")]
 pub mod logs;
 #[cfg(feature = "commands")]
+mod older_clusters;
+#[cfg(feature = "commands")]
 mod reporter;
 #[cfg(feature = "commands")]
 pub mod services;

@@ -12,7 +12,8 @@ use clap::Args;
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
 use mesita_client::{ClientError, Exit, Result};
-use mesita_definitions::listed::{ListedApp, ListedTask, readable_part};
+use mesita_messages::listed::{ListedApp, readable_part};
+use mesita_messages::tasks::Task;
 
 use crate::output::say;
 
@@ -111,21 +112,28 @@ async fn upstream(State(site): State<Arc<Site>>) -> (StatusCode, String) {
     }
 }
 
-async fn ask_upstream(site: &Site) -> Result<String, String> {
-    let name = site.arguments.upstream.as_deref().ok_or("started without --upstream")?;
-    let cluster = site.cluster.client().map_err(|error| error.to_string())?;
+async fn ask_upstream(site: &Site) -> Result<String> {
+    let name =
+        site.arguments.upstream.as_deref().ok_or_else(|| ClientError::usage("started without --upstream"))?;
+    let cluster = site.cluster.client()?;
     let path = format!("/v2/apps{name}/tasks");
-    let reply = cluster.get(&path).await.map_err(|error| format!("{name} cannot be found: {error}"))?;
+    let reply = cluster
+        .get(&path)
+        .await
+        .map_err(|error| ClientError::new(format!("{name} cannot be found: {error}")))?;
     let tasks = reply.json();
     if !reply.is_success() {
         let problem = tasks["message"].as_str().map_or_else(|| reply.text(), str::to_owned);
-        return Err(format!("{name} cannot be found: GET {path} has status {}: {problem}", reply.status()));
+        return Err(ClientError::new(format!(
+            "{name} cannot be found: GET {path} has status {}: {problem}",
+            reply.status()
+        )));
     }
     let task = readable_part::<ListedApp>(&tasks).tasks.into_iter().find(|task| task.state == "TASK_RUNNING");
-    let ListedTask { id, host, ports, .. } = task.ok_or_else(|| format!("{name} has no running task"))?;
+    let Task { id, host, ports, .. } =
+        task.ok_or_else(|| ClientError::not_found(format!("{name} has no running task")))?;
     let port = ports.first().copied().unwrap_or_default();
-    let instance = HttpClient::new(&format!("http://{host}:{port}"), UPSTREAM_TIMEOUT)
-        .map_err(|error| error.to_string())?;
-    let page = instance.get("/").await.map_err(|error| error.to_string())?;
+    let instance = HttpClient::new(&format!("http://{host}:{port}"), UPSTREAM_TIMEOUT)?;
+    let page = instance.get("/").await?;
     Ok(format!("{id} answered with status {} from {host}:{port}\n", page.status()))
 }

@@ -60,9 +60,15 @@ pub(crate) struct Logs {
     index: Option<u32>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{value:?} is neither a number nor `all`")]
+struct InvalidTail {
+    value: String,
+}
+
 /// Reads the value of `--tail`.
-fn parse_tail(text: &str) -> Result<usize, String> {
-    let wrong = |_| format!("{text:?} is neither a number nor `all`");
+fn parse_tail(text: &str) -> Result<usize, InvalidTail> {
+    let wrong = |_| InvalidTail { value: text.to_owned() };
     if text == "all" { Ok(usize::MAX) } else { text.parse().map_err(wrong) }
 }
 

@@ -14,6 +14,7 @@ use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::services::names::{short_id, shown_id};
 use mesita_client::services::state::{EndedInstance, Health, Instance, Service};
 use mesita_client::{Exit, Result};
+use mesita_messages::services::ServiceStatus;
 use serde_json::{Value, json};
 
 use crate::interaction::live_view;
@@ -74,9 +75,13 @@ enum State {
     Exited,
 }
 
-fn parse_filter(text: &str) -> Result<State, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("write status=created, status=running or status=exited")]
+struct UnknownFilter;
+
+fn parse_filter(text: &str) -> Result<State, UnknownFilter> {
     let state = text.strip_prefix("status=").and_then(|state| State::from_str(state, false).ok());
-    state.ok_or_else(|| "write status=created, status=running or status=exited".to_owned())
+    state.ok_or(UnknownFilter)
 }
 
 impl Ps {
@@ -292,22 +297,23 @@ fn overview(
     let mut table = Table::new(&["SERVICE", "INSTANCES", "HEALTHY", "RESTARTS", "STATUS", "ADDRESS"]);
     let mut rows = Vec::new();
     for (service, instances) in list {
-        let tint = match service.status() {
-            "failed" | "outdated" => Tint::Red,
+        let tint = match service.state() {
+            ServiceStatus::Failed | ServiceStatus::Outdated => Tint::Red,
             _ if service.is_settled() => Tint::Green,
             _ => Tint::Yellow,
         };
         let healthy = if service.has_checks { service.healthy.to_string() } else { "-".to_owned() };
         let role = instances.iter().find_map(|instance| instance.role);
+        let status = match role {
+            Some(role) if service.state() == ServiceStatus::Running => Role::name(role),
+            _ => service.status(),
+        };
         table.row(vec![
             service.short_name(project).to_owned(),
             format!("{}/{}", service.running, service.instances),
             healthy,
             service.restarts(instances).to_string(),
-            paint.text(
-                tint,
-                role.filter(|_| service.status() == "running").map_or_else(|| service.status(), Role::name),
-            ),
+            paint.text(tint, status),
             places(instances, agents),
         ]);
         let row = json!({

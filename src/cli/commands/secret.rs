@@ -11,7 +11,7 @@ use mesita_client::services::names::with_short_names;
 use mesita_client::services::secret_value::read_value;
 use mesita_client::services::secrets::{decoded, path, store};
 use mesita_client::{ClientError, Exit, Result};
-use mesita_definitions::listed::{ListedApp, readable_part};
+use mesita_messages::listed::{ListedApp, readable_part};
 use serde_json::json;
 
 use crate::interaction::data_loss;

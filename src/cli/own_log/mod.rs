@@ -11,7 +11,7 @@ use mesita_api::config::{KeptLog, LogHandle, ProgramLog};
 use mesita_client::{ClientError, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, ParseError};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
@@ -76,6 +76,15 @@ struct Change {
     restoring: JoinHandle<()>,
 }
 
+/// Why the log keeps its level.
+#[derive(Debug, thiserror::Error)]
+enum LevelError {
+    #[error(transparent)]
+    InvalidFilter(#[from] ParseError),
+    #[error(transparent)]
+    Reload(#[from] reload::Error),
+}
+
 impl OwnLog {
     /// Restores the configured filter, unless a later change has replaced the one that ended.
     fn restore(&self) {
@@ -84,13 +93,13 @@ impl OwnLog {
             return;
         }
         *change = None;
-        if let Err(problem) = filter_with(&self.usual, 0).and_then(|filter| self.apply(filter)) {
+        if let Err(problem) = self.apply(0) {
             tracing::warn!(%problem, "the log keeps its level");
         }
     }
 
-    fn apply(&self, filter: EnvFilter) -> Result<(), String> {
-        self.filter.reload(filter).map_err(|error| error.to_string())
+    fn apply(&self, level: u32) -> Result<(), LevelError> {
+        Ok(self.filter.reload(filter_with(&self.usual, level)?)?)
     }
 }
 
@@ -102,7 +111,7 @@ impl ProgramLog for OwnLog {
     fn raise_level(&self, level: u32, duration: Duration) -> Result<(), String> {
         let end = Instant::now().checked_add(duration).ok_or("the duration is too long")?;
         let mut change = self.change.lock().unwrap_or_else(PoisonError::into_inner);
-        self.apply(filter_with(&self.usual, level)?)?;
+        self.apply(level).map_err(|error| error.to_string())?;
         let log = self.clone();
         let restoring = tokio::spawn(async move {
             sleep_until(end).await;
@@ -122,9 +131,8 @@ impl ProgramLog for OwnLog {
 
 /// The configured filter, with more lines of mesita itself: from level 1 its information, from 2 its debug messages,
 /// from 3 everything. It never has fewer lines than the configured filter.
-fn filter_with(usual: &str, level: u32) -> Result<EnvFilter, String> {
-    let parse = |text: &str| filter::parse(text).map_err(|error| error.to_string());
-    let filter = parse(usual)?;
+fn filter_with(usual: &str, level: u32) -> Result<EnvFilter, ParseError> {
+    let filter = filter::parse(usual)?;
     let wanted = match level {
         0 => return Ok(filter),
         1 => LevelFilter::INFO,
@@ -132,7 +140,7 @@ fn filter_with(usual: &str, level: u32) -> Result<EnvFilter, String> {
         _ => LevelFilter::TRACE,
     };
     let wanted = filter.max_level_hint().map_or(wanted, |usual| usual.max(wanted));
-    parse(&format!("{usual},mesita={wanted}"))
+    filter::parse(&format!("{usual},mesita={wanted}"))
 }
 
 #[cfg(test)]

@@ -9,14 +9,19 @@ use crate::services::projects::ProjectClient;
 
 /// A client of a server that answers one request with each status, and then stops listening.
 fn client_of(statuses: &'static [u16]) -> OperationClient {
+    client_with_bodies(statuses, |status| {
+        json!({ "message": format!("status {status}"), "command_version": RECORDS_COPIES - 1 }).to_string()
+    })
+}
+
+fn client_with_bodies(statuses: &'static [u16], body_of: fn(u16) -> String) -> OperationClient {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let target = Target::at(format!("http://{}", listener.local_addr().expect("an address")));
     std::thread::spawn(move || {
         for (status, stream) in statuses.iter().zip(listener.incoming()) {
             let mut stream = stream.expect("a connection");
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-            let body =
-                json!({ "message": format!("status {status}"), "command_version": RECORDS_COPIES - 1 });
+            let body = body_of(*status);
             write!(stream, "HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}").expect("an answer");
         }
     });
@@ -58,4 +63,19 @@ async fn a_mixed_cluster_gets_no_key_for_its_backups() {
     let refusal = backup_files::create_key(mixed.target(), &path).await.expect_err("its backups would fail");
     assert_eq!(refusal.hint.as_deref(), Some("upgrade all masters"), "{refusal}");
     assert!(!path.exists());
+}
+
+#[tokio::test]
+async fn a_web_page_is_no_empty_list() {
+    let services = client_with_bodies(&[200, 200], |_| "<html>Log in</html>".to_owned()).services;
+    assert!(services.deployments().await.expect_err("they may still run").message.contains("not JSON"));
+    assert!(services.list().await.expect_err("there may be some").message.contains("not JSON"));
+}
+
+#[tokio::test]
+async fn a_pod_that_cannot_be_removed_does_not_pass_for_absent() {
+    let services = client_of(&[404, 503, 404, 404, 404, 403]).services;
+    for expected in [Exit::NoLeader, Exit::NotFound, Exit::NotFound] {
+        assert_eq!(services.remove("/pod").await.map_err(|error| error.exit), Err(expected));
+    }
 }

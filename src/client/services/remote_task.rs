@@ -9,6 +9,7 @@ use mesita_api::interfaces::sessions::{PATH, SessionStream, SessionTask};
 use crate::Result;
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
+use crate::older_clusters::lacks_sessions;
 
 /// The way into a task through its node. Nothing is sent yet. An earlier request to `target` must have found its token.
 ///
@@ -31,7 +32,7 @@ struct ThroughMaster {
 impl Connector for ThroughMaster {
     async fn open(&self, input: SessionStream) -> Result<SessionStream, String> {
         self.client.exchange(&self.path, input).await.map_err(|error| match error {
-            ApiError::NotFound(text) if !text.contains("agent") => {
+            ApiError::NotFound(text) if lacks_sessions(&text) => {
                 "this master does not lead to other machines: upgrade it, or type the command on the machine of the instance".to_owned()
             }
             error => error.to_string(),

@@ -11,7 +11,10 @@ use mesita_api::task_exit::was_stopped_in_engine;
 use mesita_api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
 use mesita_api::tasks::{instance_of, launch_of};
 use mesita_base::time::Timestamp;
-use mesita_definitions::listed::{ListedApp, ListedFailure, ListedTask, readable_part};
+use mesita_messages::deployments::DeploymentStatus;
+use mesita_messages::listed::{ListedApp, readable_part};
+use mesita_messages::services::ServiceStatus;
+use mesita_messages::tasks::{CheckResult, Task, TaskFailure};
 use serde_json::Value;
 
 use crate::cluster::target::url_host;
@@ -52,7 +55,7 @@ pub struct Service {
     /// When the configuration last changed. A change of the number of instances does not count.
     pub configured_at: Option<Timestamp>,
     /// The task that failed last, if it ran the present configuration and the reply of the cluster contained it.
-    last_failure: Option<ListedFailure>,
+    last_failure: Option<TaskFailure>,
     /// Whether its tasks can end without a restart.
     pub(crate) may_end: bool,
     /// The tasks that ended and are not started again.
@@ -122,7 +125,12 @@ impl Service {
         self.replica.as_ref().and_then(|_| mesita_definitions::ids::replica_set(&self.id))
     }
 
-    /// The status of the service in one word.
+    /// The status of the service, for decisions.
+    pub fn state(&self) -> ServiceStatus {
+        ServiceStatus::of(&self.facts())
+    }
+
+    /// The same in one word, for output.
     pub fn status(&self) -> &'static str {
         self.facts().status()
     }
@@ -134,7 +142,7 @@ impl Service {
         let tasks = instances.iter().map(|one| one.task_id.as_str());
         let by_instance: BTreeMap<&str, u64> =
             tasks.map(|task_id| (instance_of(task_id), self.restarts_of(task_id))).collect();
-        let is_waiting = |failed: &&ListedFailure| {
+        let is_waiting = |failed: &&TaskFailure| {
             let is_back = by_instance.contains_key(instance_of(&failed.task_id));
             !is_back && (by_instance.len() as u64) < self.instances
         };
@@ -194,7 +202,7 @@ impl Service {
 /// A running deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deployment {
-    /// Its absolute ID, such as `/shop/web`.
+    /// Its ID.
     pub id: String,
     /// IDs of all services that the deployment changes.
     pub services: Vec<String>,
@@ -205,17 +213,10 @@ pub struct Deployment {
 impl Deployment {
     /// Reads a deployment from Marathon's JSON.
     pub fn from_json(deployment: &Value) -> Self {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let list = |key: &str| deployment[key].as_array().map(Vec::as_slice).unwrap_or_default().iter();
-        let target = |action: &Value| {
-            let kind = if action["pod"].is_string() { "pod" } else { "app" };
-            text(&action[kind])
-        };
-        Self {
-            id: text(&deployment["id"]),
-            services: list("affectedApps").chain(list("affectedPods")).map(text).collect(),
-            current: list("currentActions").map(target).collect(),
-        }
+        let DeploymentStatus { id, affected_apps, affected_pods, current_actions, .. } =
+            readable_part(deployment);
+        let current = current_actions.into_iter().filter_map(|action| action.pod.or(action.app));
+        Self { id, services: [affected_apps, affected_pods].concat(), current: current.collect() }
     }
 }
 
@@ -321,18 +322,34 @@ impl Instance {
         (service, instances)
     }
 
-    fn new(task: ListedTask, service: &Service, bindings: &[(bool, Option<IpAddr>)]) -> Self {
+    fn new(task: Task, service: &Service, bindings: &[(bool, Option<IpAddr>)]) -> Self {
         let health = match task.health_check_results.as_deref() {
             Some([]) if service.has_checks => Health::Unknown,
             None | Some([]) => Health::Unchecked,
             Some(results) if results.iter().all(|result| result.alive) => Health::Healthy,
             Some(_) => Health::Unhealthy,
         };
-        let role = task.check_result.values().find_map(|one| Role::of(one.exit_code, one.status_code));
-        let role = role.filter(|_| service.replica.is_some() && task.state == "TASK_RUNNING");
-        let ListedTask { state, host, ports, staged_at, started_at, .. } = task;
-        let (task_id, service, agent_id, bindings) = (task.id, task.app_id, task.slave_id, bindings.to_vec());
-        Self { task_id, service, state, health, role, host, agent_id, ports, bindings, staged_at, started_at }
+        let is_running_replica = service.replica.is_some() && task.state == "TASK_RUNNING";
+        let role = match task.check_result {
+            Some(CheckResult::Command { exit_code }) if is_running_replica => Role::of(Some(exit_code), None),
+            Some(CheckResult::Http { status_code }) if is_running_replica => {
+                Role::of(None, Some(status_code))
+            }
+            _ => None,
+        };
+        Self {
+            task_id: task.id,
+            service: task.app_id,
+            state: task.state,
+            health,
+            role,
+            host: task.host,
+            agent_id: task.slave_id,
+            ports: task.ports,
+            bindings: bindings.to_vec(),
+            staged_at: task.staged_at,
+            started_at: task.started_at,
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use mesita_api::docker::is_name;
 use mesita_api::interfaces::OperatorApi as _;
-use serde::Deserialize;
+use mesita_messages::volumes::VolumeStatus;
 use serde_json::Value;
 
 use super::client::{MarathonClient, member};
@@ -12,23 +12,8 @@ use crate::cluster::target::Target;
 /// Path of the volumes in Marathon's API, an extension of mesita.
 pub(super) const VOLUMES_PATH: &str = "/v2/volumes";
 
-/// A volume as the cluster lists it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ListedVolume {
-    /// Its name in the engine, or the ID of a persistent volume.
-    pub name: String,
-    /// The machine that has it.
-    pub host: String,
-    /// The agent of that machine.
-    pub slave_id: String,
-    /// The task that uses it.
-    pub task_id: Option<String>,
-    /// The number of its open transfer.
-    pub transfer: Option<u64>,
-    /// Its old copies, each a `KnownCopy`. `volume ls --json` passes them on as the cluster's version writes them.
-    pub copies: Option<Vec<Value>>,
-}
+/// A volume as the cluster lists it. `volume ls --json` passes its copies on as the cluster's version writes them.
+pub type ListedVolume = VolumeStatus<Value>;
 
 /// A volume of a Docker engine that no task uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

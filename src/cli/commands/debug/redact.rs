@@ -169,6 +169,11 @@ pub(super) struct Redactor {
     pattern: Option<Regex>,
 }
 
+/// The values to remove do not fit into one pattern.
+#[derive(Debug, thiserror::Error)]
+#[error("the cluster has too many environment variables")]
+pub(super) struct TooManyValues;
+
 impl Redactor {
     /// Remembers a secret.
     pub(super) fn learn_value(&mut self, value: &str) {
@@ -230,7 +235,7 @@ impl Redactor {
     ///
     /// # Errors
     /// There are too many values to look for, so no text would be safe.
-    pub(super) fn prepare(&mut self) -> Result<(), String> {
+    pub(super) fn prepare(&mut self) -> Result<(), TooManyValues> {
         let mut values: Vec<&String> = self.values.difference(&self.names).collect();
         // A longer value can contain a shorter one.
         values.sort_by_key(|value| std::cmp::Reverse(value.len()));
@@ -240,7 +245,7 @@ impl Redactor {
         }
         let pattern = values.into_iter().map(|value| regex::escape(value)).collect::<Vec<_>>().join("|");
         let built = RegexBuilder::new(&pattern).size_limit(MAX_PATTERN_BYTES).build();
-        self.pattern = Some(built.map_err(|_| "the cluster has too many environment variables".to_owned())?);
+        self.pattern = Some(built.map_err(|_| TooManyValues)?);
         Ok(())
     }
 

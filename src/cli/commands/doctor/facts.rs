@@ -55,7 +55,7 @@ pub(super) async fn collect(settings: &Settings, target: Result<&Target, &Client
     let checking = move || firewall::check(&ingress, cluster_ports.as_ref(), has_hidden_peer_port);
     let firewall = tokio::task::spawn_blocking(checking).await.map_err(failed)?;
     let now = SystemClock::new().now().wall;
-    let cluster = cluster.unwrap_or_else(ClusterState::Unknown);
+    let cluster = cluster.unwrap_or_else(|error| ClusterState::Unknown(error.message));
     Ok(Facts { now, engine, cgroups, ports, firewall, disk, certificate, cluster })
 }
 
@@ -163,24 +163,27 @@ fn sync_time(directory: &Path) -> std::io::Result<Duration> {
     Ok(times[MEASURED_WRITES / 2])
 }
 
-async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> Result<ClusterState, String> {
-    let target = target.map_err(ToString::to_string)?;
+async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> Result<ClusterState> {
+    let target = target.map_err(ClientError::clone)?;
     let address = target.address().to_owned();
-    let client = target.client().map_err(|error| error.to_string())?;
+    let client = target.client()?;
     let clock = SystemClock::new();
     let before = clock.now().wall;
     let reply = match tokio::time::timeout(ANSWER_TIMEOUT, client.get(PATH)).await {
         Ok(Ok(reply)) => reply,
         Ok(Err(mesita_api::ApiError::Unreachable(_))) => return Ok(ClusterState::NotRunning(address)),
-        Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err(format!("{address} did not answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        Ok(Err(error)) => return Err(error.into()),
+        Err(_) => {
+            let problem = format!("{address} did not answer within {} s", ANSWER_TIMEOUT.as_secs());
+            return Err(ClientError::new(problem));
+        }
     };
     let after = clock.now().wall;
     if !reply.is_success() {
-        return Err(reply.problem());
+        return Err(ClientError::new(reply.problem()));
     }
     let status: ClusterStatus = serde_json::from_value(reply.json())
-        .map_err(|error| format!("{address} is no master of mesita: {error}"))?;
+        .map_err(|error| ClientError::new(format!("{address} is no master of mesita: {error}")))?;
     let time = status.time.as_deref().and_then(|time| Timestamp::parse_rfc3339(time).ok());
     let names = names(&client, domain).await;
     // An earlier version, a cluster without a leader, and the token of a project get no list.

@@ -15,7 +15,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
 use mesita_client::services::operations::{BackupList, OperationClient};
 use mesita_client::{ClientError, Result};
-use mesita_definitions::listed::readable_part;
+use mesita_messages::listed::readable_part;
 use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};

@@ -16,7 +16,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::services::volumes::{self, ListedVolume, UnusedVolume, give_up};
-use mesita_definitions::listed::readable_part;
+use mesita_messages::listed::readable_part;
 use serde_json::json;
 
 use self::backups::{BackupArgs, BackupsArgs, RestoreArgs, VerifyArgs};

@@ -10,7 +10,7 @@ use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::task_labels::PROJECT;
 use mesita_base::time::Timestamp;
 use mesita_compose::reader::model::FileContent;
-use mesita_definitions::listed::{ListedApp, readable_part};
+use mesita_messages::listed::{ListedApp, readable_part};
 use serde_json::Value;
 
 use super::{MarathonClient, if_found};

@@ -10,8 +10,10 @@ use mesita_api::marathon::{Detail, Explanation};
 use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_definitions::AppSpec;
-use mesita_definitions::listed::{ListedApp, readable_part};
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
+use mesita_messages::deployments::{DeploymentId, StartedDeployment};
+use mesita_messages::listed::readable_part;
+use mesita_messages::queue::QueueItem;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -22,6 +24,8 @@ use crate::http::{HttpClient, Reply};
 use crate::{ClientError, Exit, Reporter, Result};
 
 pub mod changed_inputs;
+
+const WRONG_SERVER_HINT: &str = "check that this is the address of a mesita cluster or of Marathon";
 
 /// A change that the cluster accepted: its deployment, and the state that each service should reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,13 +64,12 @@ pub enum Wanted {
 
 impl Change {
     fn new(body: &Value, ids: Vec<(String, Option<String>)>) -> Result<Self> {
-        let missing = || {
-            ClientError::new("the reply of the cluster contains no deployment ID")
-                .hint("check that this is the address of a mesita cluster or of Marathon")
-        };
-        let deployment = body["deploymentId"].as_str().map(str::to_owned).ok_or_else(missing)?;
-        let version = body["version"].as_str().map(str::to_owned);
-        let versions = |before| Wanted::Versions(version.clone().into_iter().chain(before).collect());
+        let StartedDeployment { deployment_id: deployment, version } = readable_part(body);
+        if deployment.is_empty() {
+            return Err(ClientError::new("the reply of the cluster contains no deployment ID")
+                .hint(WRONG_SERVER_HINT));
+        }
+        let versions = |before| Wanted::Versions([version.clone()].into_iter().chain(before).collect());
         let wanted = ids.into_iter().map(|(id, before)| (id, versions(before))).collect();
         Ok(Self { deployment, wanted, ..Self::default() })
     }
@@ -100,7 +103,7 @@ impl MarathonClient {
 
     /// Lists the apps that a query of `/v2/apps` selects, each as `read` returns it.
     pub async fn apps<T>(&self, query: &str, read: fn(&Value) -> T) -> Result<Vec<T>> {
-        let body = self.get(&format!("/v2/apps?{query}")).await?;
+        let body = self.get_document(&format!("/v2/apps?{query}")).await?;
         Ok(body["apps"].as_array().into_iter().flatten().map(read).collect())
     }
 
@@ -252,8 +255,11 @@ impl MarathonClient {
     pub async fn end_launch_delays(&self, apps: &[Value]) -> Result<()> {
         let body = self.get("/v2/queue").await?;
         for item in body["queue"].as_array().into_iter().flatten() {
-            let ListedApp { id, .. } = readable_part(&item["app"]);
-            if item["delay"]["overdue"] != false || !apps.iter().any(|app| app["id"] == id) {
+            let QueueItem { app: Some(queued), delay: Some(delay), .. } = readable_part(item) else {
+                continue;
+            };
+            let Some(id) = queued.definition.id() else { continue };
+            if delay.overdue || !apps.iter().any(|app| app["id"] == id) {
                 continue;
             }
             let reply = self.client.delete(&format!("/v2/queue{id}/delay")).await?;
@@ -282,12 +288,12 @@ impl MarathonClient {
         changed: Vec<(String, Option<String>)>,
         command: &str,
     ) -> Result<Change> {
-        let body = reply.json();
-        let Some(holders) = body["deployments"].as_array().filter(|_| reply.status() == 409) else {
+        let holders: Option<Vec<DeploymentId>> = readable_part(&reply.json()["deployments"]);
+        let (409, Some(holders)) = (reply.status(), holders) else {
             return Change::new(&self.check(reply)?, changed);
         };
         let mut deployments = self.deployments().await?;
-        deployments.retain(|deployment| holders.iter().any(|holder| holder["id"] == deployment.id.as_str()));
+        deployments.retain(|deployment| holders.iter().any(|holder| holder.id == deployment.id));
         let error = locked_by(&deployments, changed.iter().map(|(id, _)| id.as_str()), command);
         let message = with_short_names(&error.message, self.project());
         let hint = error.hint.map(|hint| with_short_names(&hint, self.project()));
@@ -355,10 +361,14 @@ impl MarathonClient {
     pub async fn remove(&self, id: &str) -> Result<Change> {
         let wanted = vec![(id.to_owned(), Wanted::Absent)];
         let reply = self.client.delete(&format!("/v2/apps{id}?force=true")).await?;
-        let of_pod = format!("/v2/pods{id}?force=true");
-        if reply.status() == 404 && self.client.delete(&of_pod).await?.is_success() {
-            let deployment = self.deployment_of(id).await?;
-            return Ok(Change { deployment, wanted, ..Change::default() });
+        if reply.status() == 404 {
+            let of_pod = self.client.delete(&format!("/v2/pods{id}?force=true")).await?;
+            // After these statuses, the error for the app stands: there is no such pod, or this caller cannot have pods.
+            if !matches!(of_pod.status(), 400..=499 | 501) {
+                self.check(of_pod)?;
+                let deployment = self.deployment_of(id).await?;
+                return Ok(Change { deployment, wanted, ..Change::default() });
+            }
         }
         let change = Change::new(&self.check(reply)?, Vec::new())?;
         Ok(Change { wanted, ..change })
@@ -410,7 +420,7 @@ impl MarathonClient {
 
     /// Lists the running deployments.
     pub async fn deployments(&self) -> Result<Vec<Deployment>> {
-        let body = self.get("/v2/deployments").await?;
+        let body = self.get_document("/v2/deployments").await?;
         Ok(body.as_array().map(Vec::as_slice).unwrap_or_default().iter().map(Deployment::from_json).collect())
     }
 
@@ -448,6 +458,17 @@ impl MarathonClient {
     /// The cluster does not answer, or refuses.
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.check(self.client.get(path).await?)
+    }
+
+    /// Like [`Self::get`], but refuses an answer without JSON, such as the login page of a proxy. It would pass for an empty
+    /// list, and so for a deployment that has ended or a service that is removed.
+    async fn get_document(&self, path: &str) -> Result<Value> {
+        match self.get(path).await? {
+            Value::Null => {
+                Err(ClientError::new("the reply of the cluster is not JSON").hint(WRONG_SERVER_HINT))
+            }
+            document => Ok(document),
+        }
     }
 
     /// Returns the body of a successful reply. Turns any other reply into an error with the message of the API.

@@ -26,6 +26,17 @@ pub(super) use self::ports::{ClusterPorts, published};
 /// Beginnings of the names of the interfaces that lead to containers, and not to other machines.
 const CONTAINER_INTERFACES: [&str; 5] = ["docker", "br-", "veth", "podman", "cni"];
 
+/// Why a tool has not listed its rules.
+#[derive(Debug, thiserror::Error)]
+enum ToolError {
+    #[error("{program} cannot be run: {error}")]
+    NotStarted { program: &'static str, error: std::io::Error },
+    #[error("{program} failed: {stderr}")]
+    Failed { program: &'static str, stderr: String },
+    #[error("nft printed no JSON: {0}")]
+    NoJson(#[from] serde_json::Error),
+}
+
 /// Checks the ports of this machine's node. `cluster` is none if no master answers here. Blocks.
 pub(super) fn check(
     ingress: &[u16],
@@ -43,7 +54,10 @@ pub(super) fn check(
         Ok(firewalls) => {
             FirewallFacts::Checked(ports.iter().filter_map(|port| blocked(port, &firewalls)).collect())
         }
-        Err(problem) => FirewallFacts::Unknown(problem),
+        Err(problems) => {
+            let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
+            FirewallFacts::Unknown(problems.join("; "))
+        }
     }
 }
 
@@ -89,10 +103,11 @@ fn packets_to(port: &ServedPort) -> Vec<Packet> {
 }
 
 /// Reads the rules of every tool that this machine has. A packet must pass all of them.
-fn read_firewalls() -> Result<Vec<Firewall>, String> {
+fn read_firewalls() -> Result<Vec<Firewall>, Vec<ToolError>> {
     // Asking for the rules of the legacy tables would load their kernel module.
     let has_legacy = mesita_os::host::has_legacy_iptables();
-    let (mut firewalls, mut problems) = (Vec::new(), Vec::new());
+    let mut firewalls = Vec::new();
+    let mut problems = Vec::new();
     for program in ["iptables"].into_iter().chain(has_legacy.then_some("iptables-legacy")) {
         match output_of(program, &["--wait", "5", "--list-rules"]) {
             Ok(text) => firewalls.push(iptables::parse(program, &text)),
@@ -100,20 +115,24 @@ fn read_firewalls() -> Result<Vec<Firewall>, String> {
         }
     }
     let has_iptables = !firewalls.is_empty();
-    match output_of("nft", &["--json", "list", "ruleset"]).and_then(|text| nftables::parse(&text)) {
+    match output_of("nft", &["--json", "list", "ruleset"]).and_then(|text| Ok(nftables::parse(&text)?)) {
         Ok(found) => firewalls.extend(found),
-        Err(problem) if !has_iptables => return Err(format!("{}; {problem}", problems.join("; "))),
+        Err(problem) if !has_iptables => {
+            problems.push(problem);
+            return Err(problems);
+        }
         // Most machines with iptables do not have nft.
         Err(_) => {}
     }
     Ok(firewalls)
 }
 
-fn output_of(program: &str, arguments: &[&str]) -> Result<String, String> {
+fn output_of(program: &'static str, arguments: &[&str]) -> Result<String, ToolError> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| format!("{program} cannot be run: {error}"))?;
+    let output = output.map_err(|error| ToolError::NotStarted { program, error })?;
     if !output.status.success() {
-        return Err(format!("{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim()));
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        return Err(ToolError::Failed { program, stderr });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -10,9 +10,8 @@ use super::rules::{Condition, Field, Firewall, Rule, Tool, Verdict};
 ///
 /// # Errors
 /// The text is no JSON.
-pub(super) fn parse(text: &str) -> Result<Vec<Firewall>, String> {
-    let ruleset: Value =
-        serde_json::from_str(text).map_err(|error| format!("nft printed no JSON: {error}"))?;
+pub(super) fn parse(text: &str) -> serde_json::Result<Vec<Firewall>> {
+    let ruleset: Value = serde_json::from_str(text)?;
     let all = |kind: &'static str| {
         ruleset["nftables"].as_array().into_iter().flatten().filter_map(move |item| item.get(kind))
     };

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use mesita_api::config::{AGENT_PORT, MASTER_PORT, PEER_PORT};
 use mesita_api::discovery::DNS_PORT;
 use mesita_api::task_labels::{HOST_IP, SERVICE};
-use mesita_definitions::listed::{ListedApp, readable_part};
+use mesita_messages::listed::{ListedApp, readable_part};
 use serde_json::Value;
 
 /// UDP sockets of clients have ports from this one on (`ip_local_port_range`), and look like those of servers.

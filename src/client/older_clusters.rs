@@ -1,0 +1,30 @@
+//! Recognises a cluster of an earlier version by the text of its answers.
+//!
+//! Such a cluster answers a route that it does not have with the status 404, as it does for a thing that does not exist. Only
+//! the words differ, and released versions cannot change them. All other code decides by statuses and types.
+
+/// The quoted path in the text of a 404, if the cluster lacks this route of mesita's own API. Commands ask only for routes that
+/// their own version has.
+pub(crate) fn unknown_route(not_found: &str) -> Option<&str> {
+    not_found.strip_prefix("mesita has no endpoint ").filter(|path| path.starts_with("\"/mesita/"))
+}
+
+/// Whether a 404 for a session in a task means that the master has no sessions. A master that has them answers with this
+/// status only if it does not know the agent.
+pub(crate) fn lacks_sessions(not_found: &str) -> bool {
+    !not_found.contains("agent")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_thing_is_no_missing_route() {
+        let route = r#"mesita has no endpoint "/mesita/v1/sessions""#;
+        assert_eq!(unknown_route(route), Some(r#""/mesita/v1/sessions""#));
+        assert_eq!(unknown_route(r#"mesita has no endpoint "/v2/queue/a""#), None);
+        assert!(lacks_sessions(route));
+        assert!(!lacks_sessions("there is no agent S1"));
+    }
+}
