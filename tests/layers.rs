@@ -30,6 +30,7 @@ const PURE: &[&str] = &[
     "crypto/signature",
     "proto",
     "api",
+    "messages",
     "definitions",
     "compose",
     "kubernetes",

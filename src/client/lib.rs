@@ -23,7 +23,7 @@ pub mod local;
 #[cfg(feature = "commands")]
 pub mod logs;
 #[cfg(feature = "commands")]
-mod older_clusters;
+pub mod older_clusters;
 #[cfg(feature = "commands")]
 mod reporter;
 #[cfg(feature = "commands")]

@@ -15,9 +15,21 @@ pub(crate) fn lacks_sessions(not_found: &str) -> bool {
     !not_found.contains("agent")
 }
 
+/// Whether a cluster has refused a request because its version does not know this member of the body.
+#[must_use]
+pub fn lacks_field(refusal: &str, field: &str) -> bool {
+    refusal.contains(&format!("unknown field `{field}`"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_refused_field_is_missing() {
+        let refusal = "unknown field `minRunMs`, expected one of `services`, `goal`";
+        assert!(super::lacks_field(refusal, "minRunMs") && !super::lacks_field(refusal, "goal"));
+    }
 
     #[test]
     fn a_missing_thing_is_no_missing_route() {

@@ -7,7 +7,8 @@ use mesita_api::interfaces::AgentApi;
 use mesita_api::marathon::{Embed, Explanation, Request};
 use mesita_api::tasks::sandbox;
 use mesita_api::v1::master;
-use mesita_definitions::listed::{ListedApp, ListedFailure, readable_part};
+use mesita_messages::listed::{ListedApp, readable_part};
+use mesita_messages::tasks::TaskFailure;
 
 use super::logs::TASK_LINES;
 use super::{Cluster, ClusterError, Part, events};
@@ -190,7 +191,7 @@ impl Cluster {
         if let Ok(explained) = marathon.call(Request::Explain { id: id.to_owned() }, None).await {
             reasons.extend(readable_part::<Explanation>(&explained.body).reasons);
         }
-        if let Some(ListedFailure { state, message, .. }) = app.last_task_failure {
+        if let Some(TaskFailure { state, message, .. }) = app.last_task_failure {
             reasons.push(format!("its last task ended as {state}: {message}"));
         }
         Err(reasons)

@@ -22,7 +22,6 @@ mod instance_volumes;
 pub mod jobs;
 mod labels;
 mod legacy;
-pub mod listed;
 mod merge;
 mod operations;
 mod owners;

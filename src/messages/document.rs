@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::Definition;
 use crate::apps::{AppStatus, GroupStatus};
 use crate::deployments::{DeploymentStatus, StartedDeployment, Step};
+use crate::operations::OperationAnswer;
 use crate::pods::{InstanceStatus, PodStatus};
 use crate::queue::QueueItem;
 use crate::services::{DetailedExplanation, ServiceSummary, ShutdownProgress};
@@ -107,7 +108,7 @@ pub enum Document {
     /// The run of a job that a request has begun.
     Run(Box<Run>),
     /// An answer about transfers, backups or migrations, as their controller has rendered it.
-    Operation(Value),
+    Operation(OperationAnswer),
 }
 
 /// A [`Response`] whose body is not rendered yet.

@@ -3,6 +3,7 @@
 use mesita_api::marathon::MarathonError;
 use mesita_base::future::BoxFuture;
 
+use crate::operations::BackupOverview;
 use crate::services::{ServiceSummary, ShutdownProgress};
 
 /// The service framework, for callers that want types. Each call fails unless the master leads.
@@ -13,4 +14,7 @@ pub trait ServiceStatusApi: Send + Sync {
     /// Begins or continues to end all tasks, each app before those that it depends on. Returns `None`, and does nothing,
     /// once the order no longer matters.
     fn end_all(&self) -> BoxFuture<'_, Result<Option<ShutdownProgress>, MarathonError>>;
+
+    /// The backups of the volumes and of the cluster, with their schedules.
+    fn backups(&self) -> BoxFuture<'_, Result<Box<BackupOverview>, MarathonError>>;
 }

@@ -15,6 +15,7 @@ pub mod deployments;
 mod document;
 mod interfaces;
 pub mod listed;
+pub mod operations;
 pub mod pods;
 pub mod queue;
 pub mod services;

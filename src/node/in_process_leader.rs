@@ -27,6 +27,7 @@ use mesita_api::v1::{agent, master, scheduler};
 use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 use mesita_messages::ServiceStatusApi;
+use mesita_messages::operations::BackupOverview;
 use mesita_messages::services::{ServiceSummary, ShutdownProgress};
 use mesita_registry::run::Registry;
 use tokio::sync::watch;
@@ -203,6 +204,10 @@ async fn until_paused(mut paused: watch::Receiver<BTreeSet<NodeId>>, id: NodeId)
 impl ServiceStatusApi for InProcessLeader {
     fn service_summaries(&self) -> BoxFuture<'_, Result<Vec<ServiceSummary>, MarathonError>> {
         Box::pin(async { self.leading_apis()?.service_status.service_summaries().await })
+    }
+
+    fn backups(&self) -> BoxFuture<'_, Result<Box<BackupOverview>, MarathonError>> {
+        Box::pin(async { self.leading_apis()?.service_status.backups().await })
     }
 
     fn end_all(&self) -> BoxFuture<'_, Result<Option<ShutdownProgress>, MarathonError>> {

@@ -53,6 +53,7 @@ pub(super) fn start(
         directory: environment.directory.clone(),
     });
     let backups = BucketBackups {
+        service_status: Arc::clone(&apis.service_status),
         registry: registry.clone(),
         services: Arc::clone(&apis.marathon),
         keys: keys.clone(),

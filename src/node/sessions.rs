@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
 use mesita_agent::containerizer::remote::{Grant, TaskFinder, serve};
-use mesita_agent::containerizer::{RunningTask, TaskLocation, TaskProcesses};
+use mesita_agent::containerizer::{ExecError, RunningTask, TaskLocation, TaskProcesses};
 use mesita_api::ApiError;
 use mesita_api::access::Permissions;
 use mesita_api::discovery::DirectoryChange;
@@ -79,25 +79,33 @@ impl OwnSessions for NodeSessions {
 
 #[async_trait]
 impl TaskFinder for NodeSessions {
-    async fn find(&self, grant: &Grant, is_privileged: bool) -> Result<Box<dyn RunningTask>, String> {
+    async fn find(&self, grant: &Grant, is_privileged: bool) -> Result<Box<dyn RunningTask>, ExecError> {
         let SessionTask { agent, framework, task } = &grant.task;
         if let Some(peer) = self.peer.filter(|peer| !self.is_master(*peer)) {
-            return Err(format!("the node of {task} does not know {peer} as a master; ask another master"));
+            return Err(ExecError::Failed(format!(
+                "the node of {task} does not know {peer} as a master; ask another master"
+            )));
         }
         if is_privileged && !grant.allows_privileged {
-            return Err("a privileged command needs an admin token".to_owned());
+            return Err(ExecError::Failed("a privileged command needs an admin token".to_owned()));
         }
         if is_privileged && !self.allows_privileged {
-            return Err(format!("the node of {task} allows no privileged commands; see docker.privileged"));
+            return Err(ExecError::Failed(format!(
+                "the node of {task} allows no privileged commands; see docker.privileged"
+            )));
         }
-        let agent =
-            self.agent(agent).ok_or_else(|| format!("the agent of {task} does not run; try again"))?;
+        let agent = self
+            .agent(agent)
+            .ok_or_else(|| ExecError::Failed(format!("the agent of {task} does not run; try again")))?;
         let call = Call { r#type: Some(call::Type::GetTasks.into()), ..Call::default() };
-        let tasks = agent.read_state(call).await.map_err(|error| error.to_string())?.get_tasks;
+        let tasks = agent.read_state(call).await.map_err(ExecError::failed)?.get_tasks;
         let mut tasks = tasks.iter().flat_map(|tasks| &tasks.launched_tasks);
         let found = tasks.find(|one| one.task_id.value == *task && one.framework_id.value == *framework);
-        let ended = || format!("{task} does not run any more");
-        find_task(&found.and_then(TaskLocation::of_task).ok_or_else(ended)?).await?.ok_or_else(ended)
+        let ended = || ExecError::Failed(format!("{task} does not run any more"));
+        find_task(&found.and_then(TaskLocation::of_task).ok_or_else(ended)?)
+            .await
+            .map_err(ExecError::Failed)?
+            .ok_or_else(ended)
     }
 }
 

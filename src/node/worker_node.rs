@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use mesita_agent::containerizer::RunningTask;
 use mesita_agent::containerizer::remote::{Grant, TaskFinder};
+use mesita_agent::containerizer::{ExecError, RunningTask};
 use mesita_api::autoscaling::RequestCounts;
 use mesita_api::discovery::NodeAddress;
 use mesita_api::interfaces::AgentApi;
@@ -22,7 +22,7 @@ pub(super) struct OwnNode {
 
 #[async_trait]
 impl TaskFinder for OwnNode {
-    async fn find(&self, grant: &Grant, is_privileged: bool) -> Result<Box<dyn RunningTask>, String> {
+    async fn find(&self, grant: &Grant, is_privileged: bool) -> Result<Box<dyn RunningTask>, ExecError> {
         self.sessions.find(grant, is_privileged).await
     }
 }

@@ -20,7 +20,7 @@ use mesita_client::local::record::EngineChoice;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
-use mesita_definitions::listed::{ListedApp, readable_part};
+use mesita_messages::listed::{ListedApp, readable_part};
 use mesita_os::host;
 
 use super::owners;

@@ -11,7 +11,7 @@ use mesita_api::docker::has_other_owner;
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit, Reporter, Result};
-use mesita_definitions::listed::ListedFailure;
+use mesita_messages::tasks::TaskFailure;
 
 use super::cluster_search::apps_of;
 use super::owners::containers;
@@ -23,7 +23,7 @@ use crate::local::project_state::ProjectState;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The IDs of apps, each with the task that has failed last.
-type LastFailures = BTreeMap<String, Option<ListedFailure>>;
+type LastFailures = BTreeMap<String, Option<TaskFailure>>;
 
 /// The cluster that is about to start services.
 #[derive(Clone, Copy)]

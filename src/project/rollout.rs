@@ -10,6 +10,7 @@ use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, Goal, ProjectChange, Receipt, Recreate};
 use mesita_api::task_labels::PROJECT;
 use mesita_api::{backup_policy, jobs, replicas};
+use mesita_client::older_clusters::lacks_field;
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Reporter, Result};
@@ -74,7 +75,7 @@ impl Rollout {
             let list = services.list().await?;
             let mut sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
             // An earlier version knows no minimum run time. Its verdict then counts only for a monitored release.
-            if sent.as_ref().is_err_and(|error| error.message.contains("unknown field `minRunMs`")) {
+            if sent.as_ref().is_err_and(|error| lacks_field(&error.message, "minRunMs")) {
                 apply.min_run_ms = None;
                 sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
             }

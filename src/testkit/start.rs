@@ -10,6 +10,7 @@ use mesita_api::projects::{Apply, ProjectChange};
 use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
 use mesita_compose::reader::Loaded;
+use mesita_docker::containerizer::NO_SUBNET_LEFT;
 use mesita_docker::engine::{OwnContainer, is_podman};
 
 use super::addresses::{Forwarder, PortRange, PublishedPorts};
@@ -27,9 +28,6 @@ use super::remote::RemoteProject;
 
 /// Characters of the original name that the name of a test's project keeps. Names of containers must fit into a DNS label.
 const MAX_NAME_CHARACTERS: usize = 24;
-/// What agents say if the engine cannot create another network. By default it has addresses for about thirty.
-/// A status update of Mesos has no reason for this case, so only its message tells it.
-const NO_ADDRESSES: &str = "has no address range left";
 /// The longest pause before a project asks for its networks again, in milliseconds.
 const MAX_NETWORK_PAUSE_MS: u64 = 2_000;
 
@@ -128,7 +126,7 @@ async fn deploy(ownership: &OwnedProject, remote: &RemoteProject, apply: Apply) 
     loop {
         match remote.release(ProjectChange::Apply(apply.clone())).await {
             Err(ProjectError::Failed { problem, .. })
-                if problem.contains(NO_ADDRESSES) && record::count()? > 1 =>
+                if problem.contains(NO_SUBNET_LEFT) && record::count()? > 1 =>
             {
                 // Projects that each held some of their networks would wait for each other.
                 ownership.delete().await?;

@@ -3,15 +3,13 @@
 use std::collections::BTreeSet;
 
 use bollard::models::MountPoint;
+use mesita_docker::containerizer::SANDBOX_PATH;
 use mesita_docker::engine::ReadContainers as _;
 use mesita_project::containers::{ProjectContainers, ServiceContainer, engine_error};
 
 use super::error::ProjectError;
 use super::readiness::SCRATCH_FOLDERS;
 use super::volume_archive::DataVolume;
-
-/// Where the agent mounts the sandbox of a task, which holds no data of the project.
-const SANDBOX_PATH: &str = "/mnt/mesos/sandbox";
 
 /// Warnings about what running containers can write to, apart from the `saved` volumes.
 pub(super) async fn warnings(

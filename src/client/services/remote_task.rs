@@ -2,6 +2,7 @@
 //! own link.
 
 use async_trait::async_trait;
+use mesita_agent::containerizer::ExecError;
 use mesita_agent::containerizer::remote::{Connector, RemoteTask};
 use mesita_api::ApiError;
 use mesita_api::interfaces::sessions::{PATH, SessionStream, SessionTask};
@@ -30,12 +31,12 @@ struct ThroughMaster {
 
 #[async_trait]
 impl Connector for ThroughMaster {
-    async fn open(&self, input: SessionStream) -> Result<SessionStream, String> {
+    async fn open(&self, input: SessionStream) -> Result<SessionStream, ExecError> {
         self.client.exchange(&self.path, input).await.map_err(|error| match error {
             ApiError::NotFound(text) if lacks_sessions(&text) => {
-                "this master does not lead to other machines: upgrade it, or type the command on the machine of the instance".to_owned()
+                ExecError::Failed("this master does not lead to other machines: upgrade it, or type the command on the machine of the instance".to_owned())
             }
-            error => error.to_string(),
+            error => ExecError::failed(error),
         })
     }
 }

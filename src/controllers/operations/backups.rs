@@ -12,8 +12,8 @@ use mesita_api::transfers::{Backup, BackupFile, BackupStore, Phase, Purpose, Tra
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_api::volume_record::FIRST_SCHEDULE;
 use mesita_base::time::{Mono, Timestamp};
+use mesita_messages::operations::OperationAnswer;
 
-use super::answers::OperationAnswer;
 use super::copies::current_copy;
 use super::machines::agent_named;
 use super::progress::Agenda;

@@ -18,7 +18,6 @@
 //! next one.
 
 mod addresses;
-mod answers;
 mod autoscaling;
 mod backups;
 mod claims;
@@ -54,7 +53,6 @@ mod verification;
 mod volume_groups;
 mod volume_kind;
 
-pub use answers::{BackupOverview, BegunTransfers, OperationAnswer, ScheduleStatus, TransferStatus};
 pub use autoscaling::Scale;
 pub use backups::{all_backups, find_backup, last_backup};
 pub use claims::launch_claims;

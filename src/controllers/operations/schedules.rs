@@ -15,8 +15,8 @@ use mesita_api::volume_record::{FIRST_SCHEDULE, Schedule, VolumeRecord};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
+use mesita_messages::operations::ScheduleStatus;
 
-use super::answers::ScheduleStatus;
 use super::contention::{check_record, idle_group};
 use super::progress::Agenda;
 use super::records::RecordsDraft;

@@ -19,7 +19,7 @@ use super::plan_error::PlanError;
 use super::{logs, parameters, ports};
 
 /// Path of the sandbox in the container.
-pub(super) const SANDBOX_PATH: &str = "/mnt/mesos/sandbox";
+pub const SANDBOX_PATH: &str = "/mnt/mesos/sandbox";
 /// Start of the names of all containers of tasks.
 const NAME_PREFIX: &str = "mesos-";
 

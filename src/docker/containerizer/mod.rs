@@ -80,11 +80,13 @@ mod task_container;
 mod terminal_stream;
 mod volumes;
 
+pub use container_plan::SANDBOX_PATH;
 pub use containers::{DockerConfig, DockerContainerizer};
 pub use engine_networks::{ADDRESS_RELAY_PREFIX, remove as remove_network};
 pub use image::rebuilt;
 pub use labels::{DataOwner, of_owner as owner_labels};
 pub use main_process::AttachRequest;
+pub use network_errors::NO_SUBNET_LEFT;
 pub use ownership::{ContainerOwner, ProjectContainer, service_of_container};
 pub use probe::ContainerPorts;
 pub use reap::{Orphan, Reaped, Reaper, remove as remove_own_container};

@@ -7,6 +7,9 @@ use tokio::task::JoinError;
 use super::subnets::{self, subnets_of};
 use crate::engine::{EngineError, Refusal};
 
+/// What the status of a task says if the engine cannot create another network. Mesos has no reason code for that.
+pub const NO_SUBNET_LEFT: &str = "the Docker engine has no address range left";
+
 /// Why a container does not get a network.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NetworkError {
@@ -30,7 +33,7 @@ pub(super) enum NetworkError {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CreationError {
     #[error(
-        "the Docker engine has no address range left. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json"
+        "{NO_SUBNET_LEFT}. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json"
     )]
     NoSubnetLeft,
     #[error("{problem}, and the others are unknown: {error}")]

@@ -12,6 +12,9 @@ pub enum EngineError {
     /// No engine answers, or the settings that lead to it are wrong. The text says what to do.
     #[error("{0}")]
     Unreachable(String),
+    /// This user may not open the socket of the engine.
+    #[error("{0}")]
+    PermissionDenied(String),
     /// The engine has not completed the request, for a reason that no caller tells apart.
     #[error("{0}")]
     Request(String),
@@ -63,7 +66,10 @@ impl From<bollard::errors::Error> for EngineError {
 
 impl From<ConnectError> for EngineError {
     fn from(error: ConnectError) -> Self {
-        Self::Unreachable(error.to_string())
+        match error {
+            ConnectError::PermissionDenied { .. } => Self::PermissionDenied(error.to_string()),
+            _ => Self::Unreachable(error.to_string()),
+        }
     }
 }
 

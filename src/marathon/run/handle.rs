@@ -24,10 +24,10 @@ use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
 use mesita_definitions::ProjectAccess;
 use mesita_definitions::Projects;
+use mesita_messages::operations::{BackupOverview, OperationAnswer};
 use mesita_messages::services::{ServiceSummary, ShutdownProgress};
 use mesita_messages::{Document, ServiceStatusApi, TypedResponse};
 use mesita_registry::run::{Registry, run_while_leading};
-use serde_json::json;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};
@@ -249,11 +249,11 @@ impl Handle {
             .ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, load, answer }))
             .await?;
         let Some(workers) = self.workers.as_deref().filter(|_| is_plan) else { return Ok(response) };
-        let Document::Operation(plan) = response.document else { return Err(wrong_answer()) };
-        let mut plan =
-            serde_json::from_value(plan).map_err(|error| MarathonError::Unavailable(error.to_string()))?;
+        let Document::Operation(OperationAnswer::Migration(mut plan)) = response.document else {
+            return Err(wrong_answer());
+        };
         super::estimates::add_sizes(&mut plan, workers).await;
-        Ok(TypedResponse::ok(Document::Operation(json!(plan))))
+        Ok(TypedResponse::ok(Document::Operation(OperationAnswer::Migration(plan))))
     }
 }
 
@@ -275,6 +275,16 @@ impl ServiceStatusApi for Handle {
         Box::pin(async {
             match self.answer(Request::ServiceSummaries, None, None, Origin::default()).await?.document {
                 Document::Summaries { services } => Ok(services),
+                _ => Err(wrong_answer()),
+            }
+        })
+    }
+
+    fn backups(&self) -> BoxFuture<'_, Result<Box<BackupOverview>, MarathonError>> {
+        Box::pin(async {
+            let request = Request::Operations(OperationRequest::Backups);
+            match self.answer(request, None, None, Origin::default()).await?.document {
+                Document::Operation(OperationAnswer::Backups(overview)) => Ok(overview),
                 _ => Err(wrong_answer()),
             }
         })

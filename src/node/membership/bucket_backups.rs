@@ -19,6 +19,7 @@ use mesita_api::volume_orders::TransferError;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
 use mesita_crypto::secrets::{KEY_FILE, SecretKeys};
+use mesita_messages::ServiceStatusApi;
 use mesita_registry::run::Registry;
 use mesita_volumes::cluster_archive::{ClusterFolder, ClusterState, Rotation, StateIndex};
 use mesita_volumes::{ProgressMeter, Result, blocking, failed};
@@ -37,6 +38,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(300);
 pub(crate) struct BucketBackups {
     pub(crate) registry: Registry,
     pub(crate) services: Arc<dyn MarathonApi>,
+    pub(crate) service_status: Arc<dyn ServiceStatusApi>,
     pub(crate) keys: SecretKeys,
     pub(crate) archives: Arc<OnceLock<Arc<dyn ArchiveSource>>>,
     pub(crate) uploads: ClusterUploads,
@@ -69,16 +71,10 @@ impl BucketBackups {
                 continue;
             }
             // The framework of a new leader needs a moment.
-            let Ok(mut answer) =
-                self.services.call(Request::Operations(OperationRequest::Backups), None).await
-            else {
-                continue;
-            };
-            let schedules: Vec<ClusterSchedule> =
-                serde_json::from_value(answer.body["cluster"].take()).unwrap_or_default();
+            let Ok(overview) = self.service_status.backups().await else { continue };
             // It may not have seen the last change yet.
-            seen = current.filter(|_| answer.body["revision"] == state.operations().revision());
-            for schedule in schedules.into_iter().filter(|schedule| schedule.is_due) {
+            seen = current.filter(|_| overview.revision == state.operations().revision());
+            for schedule in overview.cluster.into_iter().filter(|schedule| schedule.is_due) {
                 let secrets = [&schedule.last.bucket.secret, RECIPIENTS_SECRET]
                     .map(|name| state.secrets().get(name).cloned());
                 let attempt = (

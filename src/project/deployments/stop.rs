@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use mesita_api::projects::{Leftovers, ProjectChange, Removal, Selection, Verdict};
+use mesita_client::older_clusters::lacks_field;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::services::state::{Instance, Service};
@@ -107,7 +108,7 @@ async fn remove_keeping_definitions(
     let selection = Selection { services: removal.services.clone(), ..Selection::default() };
     let mut sent = client.change(&ProjectChange::Remove(removal)).await;
     // An earlier version forgets the services that it removes, but can start stopped ones again.
-    if sent.as_ref().is_err_and(|error| error.message.contains("unknown field `keepsDefinitions`")) {
+    if sent.as_ref().is_err_and(|error| lacks_field(&error.message, "keepsDefinitions")) {
         sent = client.change(&ProjectChange::Stop(selection)).await;
     }
     Ok(if_allowed(sent)?.map(|receipt| (client, receipt.release)))

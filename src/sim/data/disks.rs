@@ -313,7 +313,11 @@ impl DataWorld {
                 if staging.0 <= epoch {
                     *staging = (
                         epoch,
-                        if staging.1 == Stage::Installed { Stage::Installed } else { Stage::Discarded },
+                        if *staging == (epoch, Stage::Installed) {
+                            Stage::Installed
+                        } else {
+                            Stage::Discarded
+                        },
                     );
                 }
                 Ok(())

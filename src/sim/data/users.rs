@@ -6,6 +6,7 @@ use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, Tran
 use mesita_base::time::Timestamp;
 use mesita_definitions::{Action, AppVersion, Command, Plan};
 use mesita_marathon::core::{Input, after_snapshot_restore};
+use mesita_messages::operations::OperationAnswer;
 use mesita_registry::core::{Change, Standing};
 use serde_json::json;
 
@@ -174,11 +175,11 @@ impl DataWorld {
 
     /// Returns the number and the first volume of the transfer in the answer.
     fn request(&mut self, request: &OperationRequest) -> Option<(u64, String)> {
-        let (document, update) = self.services.answer_operation(request, self.now()).ok()?;
+        let (answer, update) = self.services.answer_operation(request, self.now()).ok()?;
         self.note(&format!("a user asks for {request:?}"));
-        let key = document["number"].as_u64().zip(document["volumes"][0]["name"].as_str().map(str::to_owned));
         self.send(0, Message::Proposal(None, Box::new(Command::Operations(Box::new(update?)))));
-        key
+        let OperationAnswer::Begun(begun) = answer else { return None };
+        Some((begun.first.number, begun.first.volumes.first()?.name.clone()))
     }
 
     fn begin(&mut self, request: TransferRequest, named: Vec<&'static str>) {

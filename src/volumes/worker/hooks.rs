@@ -33,7 +33,7 @@ impl Worker {
             .node
             .find(&Grant { task, allows_privileged: false }, false)
             .await
-            .map_err(TransferError::passing)?;
+            .map_err(|error| TransferError::passing(error.to_string()))?;
         let running = async {
             let argv = ["/bin/sh", "-c", command].map(str::to_owned).into();
             let session = task

@@ -31,7 +31,7 @@ pub trait Connector: Send + Sync {
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    async fn open(&self, input: SessionStream) -> Result<SessionStream, String>;
+    async fn open(&self, input: SessionStream) -> Result<SessionStream, ExecError>;
 }
 
 /// A task that its node reaches for this program. Its commands end when their output is dropped.
@@ -59,7 +59,7 @@ impl RemoteTask {
     async fn open(&self, call: Call) -> Result<(OpenSession, Message), ExecError> {
         let (node, input) = FrameWriter::new();
         node.send(Message::Call(call)).await?;
-        let mut frames = FrameReader::new(self.connector.open(input).await.map_err(ExecError::Failed)?);
+        let mut frames = FrameReader::new(self.connector.open(input).await?);
         match frames.next().await? {
             Frame::Message(Message::Outcome(Err(error))) => Err(error),
             Frame::Message(message) => Ok((OpenSession { node, frames }, message)),

@@ -26,7 +26,7 @@ pub trait TaskFinder: Send + Sync {
     ///
     /// # Errors
     /// The task does not run here, or the client may not do that.
-    async fn find(&self, grant: &Grant, is_privileged: bool) -> Result<Box<dyn RunningTask>, String>;
+    async fn find(&self, grant: &Grant, is_privileged: bool) -> Result<Box<dyn RunningTask>, ExecError>;
 }
 
 /// The command of a session, once it runs.
@@ -63,7 +63,7 @@ async fn answer(
     let Frame::Message(Message::Grant(grant)) = frames.next().await? else { return Err(unexpected()) };
     let Frame::Message(Message::Call(call)) = frames.next().await? else { return Err(unexpected()) };
     let is_privileged = matches!(&call, Call::Exec(one) | Call::ExecDetached(one) if one.is_privileged);
-    let task = tasks.find(&grant, is_privileged).await.map_err(ExecError::Failed)?;
+    let task = tasks.find(&grant, is_privileged).await?;
     let (queue, queued) = mpsc::channel(INPUT_WINDOW + 1);
     let command = RunningCommand::new();
     tokio::select! {

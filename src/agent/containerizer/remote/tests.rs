@@ -36,10 +36,10 @@ struct Link {
 
 #[async_trait]
 impl TaskFinder for Link {
-    async fn find(&self, _: &Grant, _: bool) -> Result<Box<dyn RunningTask>, String> {
+    async fn find(&self, _: &Grant, _: bool) -> Result<Box<dyn RunningTask>, ExecError> {
         loop {
             // The environment of a new process appears a moment after its start.
-            if let Some(found) = TaskProcesses::find(&self.location)? {
+            if let Some(found) = TaskProcesses::find(&self.location).map_err(ExecError::failed)? {
                 return Ok(Box::new(found));
             }
             tokio::task::yield_now().await;
@@ -49,7 +49,7 @@ impl TaskFinder for Link {
 
 #[async_trait]
 impl Connector for Link {
-    async fn open(&self, input: SessionStream) -> Result<SessionStream, String> {
+    async fn open(&self, input: SessionStream) -> Result<SessionStream, ExecError> {
         Ok(serve(Grant::default().before(input), Box::new(self.clone())).take(self.frames).boxed())
     }
 }

@@ -20,8 +20,8 @@ use mesita_os::{disk, port_holder, processes, users};
 
 use super::PROGRAM;
 use super::findings::{
-    CgroupFacts, ClusterFacts, ClusterState, DiskFacts, EngineFacts, Facts, MasterFacts, NamesFacts,
-    PortFacts, PortState,
+    CgroupFacts, ClusterFacts, ClusterState, DiskFacts, EngineFacts, EngineProblem, Facts, MasterFacts,
+    NamesFacts, PortFacts, PortState,
 };
 use super::firewall::{self, ClusterPorts};
 
@@ -72,21 +72,30 @@ async fn cluster_ports(target: Option<&Target>) -> Option<ClusterPorts> {
     Some(ClusterPorts { peers, published: firewall::published(&get("/v2/apps").await?) })
 }
 
-async fn engine() -> Option<Result<EngineFacts, String>> {
-    use mesita_docker::engine::{Engine, explain, is_podman};
+async fn engine() -> Option<Result<EngineFacts, EngineProblem>> {
+    use mesita_docker::engine::{Engine, EngineError, is_podman};
 
     let ask = async {
         let engine = Engine::default();
         let client = engine.client().await?;
-        let info = client.info().await.map_err(|error| explain(&error))?;
-        Ok(EngineFacts {
-            is_podman: is_podman().await.map_err(|error| error.to_string())?,
+        let info = client.info().await?;
+        Ok::<_, EngineError>(EngineFacts {
+            is_podman: is_podman().await?,
             version: info.server_version.unwrap_or_default(),
             storage_driver: info.driver.unwrap_or_default(),
         })
     };
-    let silent = || Err(format!("the engine did not answer within {} s", ANSWER_TIMEOUT.as_secs()));
-    Some(tokio::time::timeout(ANSWER_TIMEOUT, ask).await.unwrap_or_else(|_| silent()))
+    Some(match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {
+        Ok(Ok(facts)) => Ok(facts),
+        Ok(Err(error)) => Err(EngineProblem {
+            problem: error.to_string(),
+            lacks_permission: matches!(error, EngineError::PermissionDenied(_)),
+        }),
+        Err(_) => Err(EngineProblem {
+            problem: format!("the engine did not answer within {} s", ANSWER_TIMEOUT.as_secs()),
+            lacks_permission: false,
+        }),
+    })
 }
 
 /// Tries what a launcher of commands does, because only that shows whether it works.

@@ -74,6 +74,13 @@ pub(super) struct CgroupFacts {
     pub(super) missing: Vec<&'static str>,
 }
 
+/// Why containers cannot run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct EngineProblem {
+    pub(super) problem: String,
+    pub(super) lacks_permission: bool,
+}
+
 /// What is known about the disk of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DiskFacts {
@@ -152,7 +159,7 @@ pub(super) enum ClusterState {
 pub(super) struct Facts {
     pub(super) now: Timestamp,
     /// `None` if this build of mesita does not use Docker.
-    pub(super) engine: Option<Result<EngineFacts, String>>,
+    pub(super) engine: Option<Result<EngineFacts, EngineProblem>>,
     pub(super) cgroups: CgroupFacts,
     pub(super) ports: Vec<PortFacts>,
     pub(super) firewall: FirewallFacts,
@@ -218,7 +225,7 @@ fn failure(check: &'static str, text: impl Into<String>, remedy: impl Into<Strin
     Finding { check, level: Level::Failure, text: text.into(), remedy: Some(remedy.into()) }
 }
 
-fn engine(engine: &Result<EngineFacts, String>, is_node: bool) -> Finding {
+fn engine(engine: &Result<EngineFacts, EngineProblem>, is_node: bool) -> Finding {
     match engine {
         Ok(EngineFacts { is_podman: true, version, .. }) if is_node => warning(
             "engine",
@@ -241,8 +248,8 @@ fn engine(engine: &Result<EngineFacts, String>, is_node: bool) -> Finding {
             }
             ok("engine", text)
         }
-        Err(problem) => {
-            let remedy = match problem.to_lowercase().contains("permission denied") {
+        Err(EngineProblem { problem, lacks_permission }) => {
+            let remedy = match lacks_permission {
                 true => "sudo usermod -aG docker $USER, then log in again",
                 false => "sudo systemctl start docker",
             };
@@ -511,7 +518,8 @@ mod tests {
     fn problems_of_the_machine_are_found() {
         use Level::{Failure, Warning};
 
-        let no_engine = |problem: &str| Some(Err(problem.to_owned()));
+        let no_engine =
+            |problem: &str| Some(Err(EngineProblem { problem: problem.to_owned(), lacks_permission: false }));
         assert_eq!(found(|facts| facts.engine = no_engine("no such file")), [("engine", Warning)]);
         assert_eq!(found(|facts| facts.engine = Some(Ok(docker("vfs")))), [("engine", Warning)]);
         assert_eq!(found(|facts| facts.cgroups.missing = vec!["memory"]), [("cgroups", Warning)]);

@@ -16,7 +16,6 @@ use mesita_api::config::{Executor, FAKE_RESOURCES, HostAccess, NodeConfig};
 use mesita_api::resources::Resources;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit};
-use mesita_definitions::listed::{ListedApp, readable_part};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
 use mesita_os::watched::Parent;
@@ -25,6 +24,7 @@ use mesita_project::deployments::wait::DeploymentFailure;
 use mesita_project::foreign_owner::{self, Starter};
 use mesita_project::sources::{Definitions, Sources};
 use mesita_project::volumes::TemporaryVolumes;
+use mesita_project::workload::Workload;
 use mesita_project::{leftovers, volume_origin};
 use mesita_testkit::{Project, ProjectOptions, TestCluster};
 use serde_json::{Value, json};
@@ -142,7 +142,7 @@ async fn prepare(
     definitions: Definitions,
     is_simulated: bool,
     printer: Printer,
-) -> Result<Vec<Value>, ClientError> {
+) -> Result<Vec<Workload>, ClientError> {
     if definitions.are_compose() && !is_simulated {
         leftovers::clean_up_before_start(&definitions.project()?, &printer).await?;
         foreign_owner::check(&definitions, Starter::New(None)).await?;
@@ -282,7 +282,7 @@ async fn begin(
     if !plan.apps.is_empty() {
         let services = MarathonClient::new(&cluster.target)?;
         let sent = plan.send(&services, true, timeout, &printer).await?;
-        let settled = sent.with_progress(timeout).await?;
+        let settled = sent.with_progress(timeout).await;
         if let Err(failure) = settled {
             let lacks_secret = lacks_secret(&failure, &plan.apps);
             let error = failure.in_own_cluster(&services, &sent.change, timeout).await;
@@ -302,9 +302,9 @@ fn addresses(project: &Project) -> Result<Value, ClientError> {
 }
 
 /// Whether a service cannot start because it needs a secret, which a new cluster does not have.
-fn lacks_secret(failure: &DeploymentFailure, apps: &[Value]) -> bool {
+fn lacks_secret(failure: &DeploymentFailure, apps: &[Workload]) -> bool {
     let DeploymentFailure::NotPlaceable { service, .. } = failure else { return false };
-    apps.iter().map(readable_part::<ListedApp>).any(|app| app.id == *service && !app.secrets.is_empty())
+    apps.iter().any(|app| app.id() == service && app.has_secrets())
 }
 
 /// Waits for the end of the command, or of standard input if there is no command.

@@ -12,8 +12,8 @@ use mesita_controllers::{
     held_services, launch_conditions, plan_release, volume_names,
 };
 use mesita_definitions::{Instance, OperationsUpdate, ReleaseOrder, State};
+use mesita_messages::operations::OperationAnswer;
 use mesita_registry::core::State as RegistryState;
-use serde_json::{Value, json};
 
 use crate::core::app_state::AppState;
 use crate::core::{ClusterAgent, Effect, Services};
@@ -234,9 +234,8 @@ impl Services {
         &self,
         request: &OperationRequest,
         now: Now,
-    ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
-        let (answer, update) = self.operations.answer(self, request, now)?;
-        Ok((json!(answer), update))
+    ) -> Result<(OperationAnswer, Option<OperationsUpdate>), MarathonError> {
+        self.operations.answer(self, request, now)
     }
 }
 

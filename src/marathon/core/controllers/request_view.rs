@@ -9,7 +9,7 @@ use mesita_api::projects::ProjectStatus;
 use mesita_api::transfers::{Transfer, TransferRequest};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::{AppSpec, OperationsUpdate, Reservation, StoppingTasks};
-use serde_json::{Value, json};
+use mesita_messages::operations::OperationAnswer;
 
 use crate::core::Services;
 
@@ -91,8 +91,7 @@ impl<'a> RequestView<'a> {
         load: Option<&str>,
         is_dry_run: bool,
         now: Timestamp,
-    ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
-        let (answer, update) = mesita_controllers::answer_begin(self.0, request, load, is_dry_run, now)?;
-        Ok((json!(answer), update))
+    ) -> Result<(OperationAnswer, Option<OperationsUpdate>), MarathonError> {
+        mesita_controllers::answer_begin(self.0, request, load, is_dry_run, now)
     }
 }

@@ -49,7 +49,7 @@ impl Nodes {
         let (document, update) = self.script.core.answer_operation(request, self.script.now)?;
         update.into_iter().for_each(|update| self.script.apply(Command::Operations(Box::new(update))));
         self.script.commit();
-        Ok(document)
+        Ok(json!(document))
     }
 
     pub(super) fn begin(&mut self, request: TransferRequest) -> Result<Value, MarathonError> {
