@@ -49,6 +49,10 @@ pub mod peer {
 
 #[doc(hidden)]
 pub mod service {
-    pub use mesita_definitions as model;
     pub use mesita_marathon::*;
+
+    pub mod model {
+        pub use mesita_definitions::*;
+        pub use mesita_state::*;
+    }
 }

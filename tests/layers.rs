@@ -32,6 +32,7 @@ const PURE: &[&str] = &[
     "api",
     "messages",
     "definitions",
+    "state",
     "compose",
     "kubernetes",
     "consensus/core",

@@ -8,7 +8,7 @@ use mesita_api::projects::Prune;
 use mesita_api::volume_orders::VolumeOrder;
 use mesita_base::rng::Rng;
 use mesita_base::time::Now;
-use mesita_definitions::{Instance, OperationsUpdate};
+use mesita_state::{Instance, OperationsUpdate};
 
 use crate::RestoredService;
 
@@ -61,7 +61,7 @@ pub enum Command {
 }
 
 /// A change of the replicated state.
-pub(crate) type Proposal = mesita_definitions::Command;
+pub(crate) type Proposal = mesita_state::Command;
 
 /// What the rollback of a failed release needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

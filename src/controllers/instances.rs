@@ -7,7 +7,8 @@ use mesita_api::task_exit::{exceeded_memory, was_stopped_in_engine};
 use mesita_api::task_labels::ONE_OFF;
 use mesita_api::v1::TaskState;
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::{AppSpec, Instance, InstanceEnd};
+use mesita_definitions::AppSpec;
+use mesita_state::{Instance, InstanceEnd};
 
 /// An instance with the observed status of its task.
 #[derive(Clone, Copy, Debug)]

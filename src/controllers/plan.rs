@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use mesita_definitions::{Action, Apps, Groups, depths};
+use mesita_definitions::{Apps, Groups, depths};
+use mesita_state::Action;
 
 /// Returns the steps of a deployment. `apps` and `groups` hold all apps and recorded groups after the change, `changed`
 /// the ids of changed apps with the kinds of their actions, and `removed` the ids of removed apps.

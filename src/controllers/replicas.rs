@@ -6,8 +6,9 @@
 use mesita_api::deploy_policy::NodeProperty;
 use mesita_api::replicas::Role;
 use mesita_api::transfers::{Phase, Purpose, Transfer};
+use mesita_definitions::AppSpec;
 use mesita_definitions::roles::{self, ReportedRole};
-use mesita_definitions::{AppSpec, Instance};
+use mesita_state::Instance;
 
 use crate::operations::{machine_loads, room_refusal, transfer_of};
 use crate::{AppsView, ClusterView, Health, KnownAgent, PlacementView};

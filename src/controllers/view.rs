@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
+use mesita_definitions::{AppSpec, Apps};
+use mesita_state::{Instance, Reservation, State};
 
 use crate::{EndedInstance, Eviction, InstanceView, KnownAgent, Nodes, Records};
 

@@ -5,8 +5,8 @@ use std::num::NonZeroUsize;
 use mesita_api::deploy_policy::{DeployPolicy, NodeConstraint, NodeProperty, node_attributes};
 use mesita_api::marathon::App;
 use mesita_api::resources::Scalar;
+use mesita_api::service::Instance;
 
-use super::Instance;
 use super::patterns::Pattern;
 
 /// A placement constraint.

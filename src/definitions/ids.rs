@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn each_container_of_a_pod_is_a_task() {
-        use crate::Instance;
+        use mesita_api::service::Instance;
 
         let instance_id = "shop_web.instance-0f1e2d3c-0000-11ee-8c99-0242ac120002";
         let of = |containers: &[&str], task_id: &str| Instance {

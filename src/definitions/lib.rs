@@ -1,11 +1,10 @@
-//! What the service framework stores: apps in canonical form, its commands and its state.
+//! The definitions of apps, pods and groups: their canonical form, their rules, and their parsed form ([`AppSpec`]).
 
 mod apps;
 mod canonical;
 mod check;
 mod check_tasks;
 mod coexist;
-mod command_encoding;
 mod constraints;
 mod containers;
 #[cfg(test)]
@@ -17,21 +16,14 @@ mod group_documents;
 mod groups;
 mod health_checks;
 pub mod ids;
-mod images;
 mod instance_volumes;
-pub mod jobs;
 mod labels;
 mod legacy;
 mod merge;
-mod operations;
-mod owners;
 mod patterns;
 mod persistent;
 mod pods;
 mod ports;
-mod projects;
-mod replicated;
-mod reservations;
 pub mod roles;
 pub mod routes;
 mod secrets;
@@ -55,34 +47,17 @@ pub use coexist::{
 pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};
 pub use deploy_clock::{DeployClock, STOPPING_TASKS, StoppingTasks};
-pub use error::{DecodeError, DependencyError, FileError, NameError};
+pub use error::{DependencyError, FileError, NameError};
 pub use group_documents::GroupDocument;
-pub use groups::{
-    Group, GroupChanges, GroupRecords, GroupSnapshot, Groups, ReplacedGroup, ids_below, is_in_group,
-    role_of_group,
-};
+pub use groups::{Group, Groups, ids_below, is_in_group, role_of_group, shared_ids_below};
 pub use health_checks::{CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec, HealthProbe};
-pub use images::{ImageChange, Images, ImagesInUse, MAX_IMAGES, StoredImage};
 pub use labels::{CLUSTER_ONLY_LABELS, Dependency, DependencyCondition, RestartPolicy};
 pub use merge::merge;
-pub use operations::{OperationRecord, Operations, OperationsUpdate};
-pub use owners::{ProjectAccess, with_owners};
 pub use patterns::Pattern;
 pub use persistent::{PersistentVolumeSpec, check_reserved};
 pub use pods::{ContainerSpec, PodSpec, check_pod, check_reserved_by_pod, is_pod_document, read_pod};
 pub use ports::{HostPort, PortSpec, Protocols, SERVICE_PORTS, UsedPort};
-pub use projects::{
-    EndRelease, NewRelease, Operation, ProjectRecord, Projects, ReleaseOrder, ReleaseRecord, project_group,
-    shown_release,
-};
-pub use replicated::{
-    Action, AppEntry, AppVersion, Attribute, Command, Deployment, FIRST_START, Failure, Instance,
-    InstanceEnd, Plan, Reply, State, VolumeLocation, new_version,
-};
-pub use reservations::{
-    LocalVolume, LocalVolumes, Reservation, ReservationChange, Reservations, new_local_volumes,
-};
-pub use secrets::{MAX_SECRETS, SealedSecret, SecretChange, Secrets, check_secret_name, needed_secrets};
+pub use secrets::{check_secret_name, needed_secrets};
 pub use spec::{AppSpec, KillSelection, NetworkMode};
 pub use task_checks::{ReadinessSpec, StatusCheckSpec, StatusProbe};
 pub use together::{check_change, check_together, depths, needed_apps};

@@ -5,9 +5,10 @@ use std::cmp::Reverse;
 
 use mesita_api::config::{HTTP_PORT, HTTPS_PORT};
 use mesita_api::ingress::labels::{self, Backend, BackendPort};
+use mesita_api::service::AppVersion;
 use mesita_api::task_labels::ONE_OFF;
 
-use crate::{AppSpec, AppVersion};
+use crate::AppSpec;
 
 /// Label of an app in a request to apply a project: the project, or the app, whose routes it may take. It is not stored.
 pub const TAKES_ROUTES_FROM: &str = "mesita/takes-routes-from";

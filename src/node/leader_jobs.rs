@@ -12,12 +12,12 @@ use mesita_api::marathon::{MarathonError, Request, SecretRequest};
 use mesita_api::secrets::SecretValue;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
-use mesita_definitions::State;
 use mesita_ingress::{Cluster, Controller};
 use mesita_messages::ServiceStatusApi;
 use mesita_messages::services::ServiceSummary;
 use mesita_network::discovery;
 use mesita_registry::run::{Leadership, Registry};
+use mesita_state::State;
 use tokio::sync::watch;
 
 use super::in_process_leader::MasterApis;

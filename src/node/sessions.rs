@@ -13,9 +13,10 @@ use mesita_api::interfaces::sessions::{OwnSessions, SessionStream, SessionTask, 
 use mesita_api::project_scope::ProjectScope;
 use mesita_api::v1::agent::{Call, call};
 use mesita_base::id::NodeId;
-use mesita_definitions::{AppSpec, ProjectAccess, State, ids};
+use mesita_definitions::{AppSpec, ids};
 use mesita_network::discovery;
 use mesita_registry::run::Registry;
+use mesita_state::{ProjectAccess, State};
 
 use super::agents::Agents;
 

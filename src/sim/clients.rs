@@ -7,8 +7,8 @@ use mesita_api::marathon::{App, UpgradeStrategy};
 use mesita_api::v1::AgentInfo;
 use mesita_base::id::{AgentId, NodeId};
 use mesita_base::time::{Now, Timestamp};
-use mesita_definitions::{Action, AppVersion, Command, Plan, ReservationChange, State};
 use mesita_registry::core::{Change, MasterEntry, Standing};
+use mesita_state::{Action, AppVersion, Command, Plan, ReservationChange, State};
 
 use super::faults::pick;
 use super::masters::{Process, RequestedChange};

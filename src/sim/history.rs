@@ -6,8 +6,8 @@ use std::time::Duration;
 use mesita_api::marathon::App;
 use mesita_base::id::{AgentId, TaskId};
 use mesita_base::time::Mono;
-use mesita_definitions::{Command, Plan};
 use mesita_registry::core::{Change, DeactivationChange, MaintenanceChange};
+use mesita_state::{Command, Plan};
 
 use super::checker::within;
 use super::clients::{HEALTHY_PART, has_data, has_named_volume, has_volumes, runs_once};

@@ -271,7 +271,7 @@ impl Process {
             },
         };
         self.is_changing = true;
-        let change = Change::Service(mesita_definitions::Command::Put(Box::new(plan)));
+        let change = Change::Service(mesita_state::Command::Put(Box::new(plan)));
         self.propose(Origin::Client(client), change, now);
     }
 
@@ -446,14 +446,14 @@ impl Process {
                 Origin::Services(seq) => {
                     let reply = match reply {
                         Reply::Service(reply) => reply,
-                        Reply::Done | Reply::Refused(_) => mesita_definitions::Reply::Done,
+                        Reply::Done | Reply::Refused(_) => mesita_state::Reply::Done,
                     };
                     let input = service::Input::Committed { seq, reply };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
                 Origin::Client(client) => {
                     self.is_changing = false;
-                    if matches!(reply, Reply::Service(mesita_definitions::Reply::Done)) {
+                    if matches!(reply, Reply::Service(mesita_state::Reply::Done)) {
                         out.push(Output::Recorded { client, index });
                     }
                 }

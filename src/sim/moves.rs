@@ -10,7 +10,7 @@ use std::time::Duration;
 use mesita_api::transfers::{OperationRequest, Phase, Progress, Purpose, Transfer, TransferRequest};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
 use mesita_base::id::TaskId;
-use mesita_definitions::Command;
+use mesita_state::Command;
 
 use super::faults::pick;
 use super::masters::Process;

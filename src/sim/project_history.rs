@@ -6,10 +6,9 @@ use mesita_api::jobs::Run;
 use mesita_api::projects::{FailureCause, Verdict};
 use mesita_base::id::TaskId;
 use mesita_base::time::Timestamp;
-use mesita_definitions::jobs::{JobUpdate, read_run};
-use mesita_definitions::{
-    AppSpec, Command, EndRelease, ReleaseOrder, Reply, State, project_group, shown_release,
-};
+use mesita_definitions::AppSpec;
+use mesita_state::jobs::{JobUpdate, read_run};
+use mesita_state::{Command, EndRelease, ReleaseOrder, Reply, State, project_group, shown_release};
 
 use super::projects::PROJECT;
 

@@ -9,8 +9,9 @@ use mesita_api::projects::{
     Apply, Goal, ProjectChange, Removal, Rollback, Selection, ServiceDefinition, Verdict,
 };
 use mesita_base::id::TaskId;
-use mesita_definitions::{AppSpec, Command, Operation, ReleaseOrder, State, shown_release};
+use mesita_definitions::AppSpec;
 use mesita_registry::core::Change;
+use mesita_state::{Command, Operation, ReleaseOrder, State, shown_release};
 use serde_json::json;
 
 /// The name of the project.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mesita_api::projects::{Apply, ProjectChange, Rollback, Selection};
 use mesita_api::replicas::REPLICA;
 use mesita_base::id::TaskId;
-use mesita_definitions::Command;
+use mesita_state::Command;
 use serde_json::json;
 
 use super::projects::{SERVICES, definition};

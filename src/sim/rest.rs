@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesita_api::resources::Resources;
 use mesita_api::v1::TaskState;
 use mesita_base::id::{AgentId, ExecutorId, FrameworkId, TaskId};
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 
 use super::frameworks::{Framework, Task, rank};
 use super::masters::Process;

@@ -6,10 +6,10 @@ use mesita_api::transfers::OperationRequest;
 use mesita_api::v1::scheduler::call;
 use mesita_api::volume_orders::OrderState;
 use mesita_base::time::Now;
-use mesita_definitions::Command;
 use mesita_marathon::core::{self as service, Effect};
 use mesita_master::core::{self as master, ConnId, ReplyId};
 use mesita_registry::core::Change;
+use mesita_state::Command;
 
 use super::master_output::Output;
 use super::masters::{Origin, Process, Work};

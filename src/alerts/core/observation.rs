@@ -16,9 +16,10 @@ use mesita_api::task_labels::ONE_OFF;
 use mesita_api::volume_record::VolumeRecord;
 use mesita_base::time::Timestamp;
 use mesita_controllers::Records;
-use mesita_definitions::jobs::failed_run;
-use mesita_definitions::{AppSpec, ProjectRecord, ReleaseOrder, State, shown_release};
+use mesita_definitions::AppSpec;
 use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
+use mesita_state::jobs::failed_run;
+use mesita_state::{ProjectRecord, ReleaseOrder, State, shown_release};
 
 use super::incidents::{Incident, Kind, Observation, Problem};
 use super::receiver::sanitize;

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use mesita_base::time::Timestamp;
 use mesita_crypto::secrets::SecretKey;
-use mesita_definitions::{Command, SecretChange};
+use mesita_state::{Command, SecretChange};
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The limits of a project's token that hold whoever owns a thing. `mesita_definitions::ProjectAccess` adds the owners.
+//! The limits of a project's token that hold whoever owns a thing. `mesita_state::ProjectAccess` adds the owners.
 //!
 //! The project `shop` may name apps below `/shop`, secrets below `shop/`, and volumes and networks that begin with `shop_`. Its
 //! apps must be ordinary containers ([`crate::host_power`]), because power over a host is power over all projects.

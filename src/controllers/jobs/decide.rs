@@ -17,8 +17,9 @@ use mesita_api::one_off::task_definition;
 use mesita_api::projects::OneOff;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
-use mesita_definitions::jobs::{JobRecord, JobUpdate, read_run, run_record};
-use mesita_definitions::{AppSpec, AppVersion, State, new_version};
+use mesita_definitions::AppSpec;
+use mesita_state::jobs::{JobRecord, JobUpdate, read_run, run_record};
+use mesita_state::{AppVersion, State, new_version};
 use serde_json::json;
 
 use super::progress::{JobDefinition, Jobs};

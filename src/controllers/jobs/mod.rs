@@ -1,7 +1,7 @@
 //! Scheduled jobs: apps without instances whose label says when a one-off task runs with their definition.
 //!
 //! 1. `progress` wakes a job at its next time, and while it has open runs.
-//! 2. `decide` turns the job's record into one [`JobUpdate`](mesita_definitions::jobs::JobUpdate): it ends attempts, adds the run
+//! 2. `decide` turns the job's record into one [`JobUpdate`](mesita_state::jobs::JobUpdate): it ends attempts, adds the run
 //!    that is due, and creates the app of the next attempt.
 //! 3. The registry applies an update only to the revision of the record that it was decided on. So a time becomes one run,
 //!    whichever masters propose it.

@@ -12,8 +12,9 @@ use mesita_api::cron::Timetable;
 use mesita_api::jobs::{JOB, Outcome, Run, SCHEDULE, Schedule};
 use mesita_api::v1::TaskState;
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::jobs::JobUpdate;
-use mesita_definitions::{AppSpec, Apps, State};
+use mesita_definitions::{AppSpec, Apps};
+use mesita_state::State;
+use mesita_state::jobs::JobUpdate;
 
 use super::decide::JobDraft;
 use crate::command::Proposal;

@@ -4,8 +4,8 @@ use mesita_api::jobs::{Attempt, JobStatus, Run, Time};
 use mesita_api::marathon::MarathonError;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_base::time::{Now, Timestamp};
-use mesita_definitions::State;
-use mesita_definitions::jobs::{JobUpdate, read_run};
+use mesita_state::State;
+use mesita_state::jobs::{JobUpdate, read_run};
 
 use super::decide::{JobDraft, task_of_attempt};
 use super::progress::{JobDefinition, Jobs};

@@ -10,7 +10,7 @@
 //!   keeps launches from the machine, because they would overlook the ports and the data that its instances use.
 
 use mesita_api::transfers::Machine;
-use mesita_definitions::{Instance, Reservation, VolumeLocation};
+use mesita_state::{Instance, Reservation, VolumeLocation};
 
 use super::progress::Operations;
 use super::records::RecordsDraft;

@@ -8,7 +8,7 @@
 use mesita_api::copies::{CopyState, Disposal, Expected, KnownCopy, VolumeClaim};
 use mesita_api::transfers::Machine;
 use mesita_api::volume_record::VolumeRecord;
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 
 use super::copies::{enforces_copies, instance_volumes, is_same_place, location_of, volume_role};
 use super::volume_kind::VolumeKind;

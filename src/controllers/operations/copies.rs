@@ -37,7 +37,7 @@ use mesita_api::volume_record::VolumeRecord;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::Timestamp;
-use mesita_definitions::{Instance, OperationsUpdate};
+use mesita_state::{Instance, OperationsUpdate};
 
 use super::backups::retain_backups;
 use super::contention::transfer_of;

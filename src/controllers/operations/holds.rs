@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::transfers::{Phase, Transfer};
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 
 use super::copies::{enforces_copies, location_of};
 use super::volume_groups::uses_any;

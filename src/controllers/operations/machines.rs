@@ -7,7 +7,8 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::resources::Resources;
 use mesita_api::transfers::Machine;
 use mesita_base::nearest::similar;
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::volume_kind::VolumeKind;
 use crate::{ClusterView, KnownAgent, PlacementView};

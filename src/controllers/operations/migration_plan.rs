@@ -13,7 +13,8 @@ use mesita_api::deploy_policy::node_attributes;
 use mesita_api::marathon::MarathonError;
 use mesita_api::migration::{MachineSet, MigrationStep, Route, StepAction};
 use mesita_api::transfers::Machine;
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::holds::copy_problem;
 use super::machines::{Loads, agent_machine, agent_named, machine_loads, room_refusal};

@@ -12,7 +12,8 @@ use mesita_api::autoscaling::LoadSample;
 use mesita_api::transfers::Transfer;
 use mesita_api::volume_orders::OrderState;
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::{AppSpec, Instance, State};
+use mesita_definitions::AppSpec;
+use mesita_state::{Instance, State};
 
 use super::addresses::{AddressCheck, readdress_volumes};
 use super::autoscaling::Autoscaler;

@@ -13,7 +13,8 @@ use std::time::Duration;
 use mesita_api::marathon::MarathonError;
 use mesita_api::migration::{InstanceMove, RebalanceRequest, Rebalancing, RebalancingStatus};
 use mesita_base::time::Mono;
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::machines::{Loads, agent_machine, machine_loads, room_refusal};
 use super::progress::Agenda;

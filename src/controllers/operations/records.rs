@@ -14,7 +14,7 @@ use mesita_api::transfers::{Backup, Transfer};
 use mesita_api::volume_orders::VolumeOrder;
 use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::time::Timestamp;
-use mesita_definitions::{OperationRecord, OperationsUpdate, State};
+use mesita_state::{OperationRecord, OperationsUpdate, State};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

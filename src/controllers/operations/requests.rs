@@ -6,8 +6,8 @@
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{OperationRequest, Purpose, Transfer, TransferRequest};
 use mesita_base::time::{Now, Timestamp};
-use mesita_definitions::OperationsUpdate;
 use mesita_messages::operations::{BackupOverview, BegunTransfers, OperationAnswer, TransferStatus};
+use mesita_state::OperationsUpdate;
 
 use super::backups::{all_backups, open_removals, remove_backup};
 use super::cluster_backups::{cluster_schedules, update_cluster_backups};

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use mesita_definitions::Reservation;
+use mesita_state::Reservation;
 
 use super::volume_groups::has_volume;
 use crate::AppsView;

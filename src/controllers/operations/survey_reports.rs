@@ -15,7 +15,7 @@ use mesita_api::jobs::Time;
 use mesita_api::transfers::Machine;
 use mesita_api::volume_record::VolumeRecord;
 use mesita_base::time::Timestamp;
-use mesita_definitions::VolumeLocation;
+use mesita_state::VolumeLocation;
 
 use super::backups::retain_backups;
 use super::claims::claim_for;

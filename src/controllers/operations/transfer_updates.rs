@@ -15,7 +15,8 @@ use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, UPLOAD_PREFIX, Vo
 use mesita_api::volume_orders::Step;
 use mesita_base::rng::Rng;
 use mesita_base::time::Timestamp;
-use mesita_definitions::{Reservation, VolumeLocation, ids};
+use mesita_definitions::ids;
+use mesita_state::{Reservation, VolumeLocation};
 
 use super::backups::{deletion_order, note_backup, retain_backups};
 use super::copies::{break_history, current_copy, is_same_place};

@@ -7,7 +7,7 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Phase, Purpose, Transfer, Volume};
 use mesita_api::volume_record::KEY_PREFIX;
 use mesita_base::time::Timestamp;
-use mesita_definitions::OperationRecord;
+use mesita_state::OperationRecord;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

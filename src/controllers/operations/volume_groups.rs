@@ -12,7 +12,8 @@ use mesita_api::transfers::{Machine, Volume};
 use mesita_base::nearest::similar;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
-use mesita_definitions::{Instance, Reservation, written_host_path};
+use mesita_definitions::written_host_path;
+use mesita_state::{Instance, Reservation};
 
 use super::copies::instance_volumes;
 use super::machines::{Loads, agent_machine, machine_at, room_refusal};

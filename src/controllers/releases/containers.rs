@@ -4,7 +4,8 @@
 //! *one-off* task is that of `mesita run` or of a job.
 
 use mesita_api::task_labels::{CONTAINER_NAME, ONE_OFF, PROJECT, SERVICE};
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 /// The name of a service or a one-off task in its project.
 pub(super) fn name_of(app: &AppSpec) -> &str {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use mesita_api::task_labels::PROJECT;
 use mesita_base::time::{Mono, seconds_capped};
-use mesita_definitions::{DeployClock, StoppingTasks, project_group};
+use mesita_definitions::{DeployClock, StoppingTasks};
+use mesita_state::project_group;
 
 use super::progress::OpenRelease;
 use crate::{AppsView, InstanceView};

@@ -9,7 +9,8 @@ use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::App;
 use mesita_api::projects::{Goal, ServiceAction, ServiceChange, Verdict};
-use mesita_definitions::{AppSpec, Operation, ReleaseRecord, shown_release};
+use mesita_definitions::AppSpec;
+use mesita_state::{Operation, ReleaseRecord, shown_release};
 use serde_json::{Value, json};
 
 use super::containers::{is_one_off, name_of, scale_of};

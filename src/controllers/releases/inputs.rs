@@ -9,7 +9,8 @@ use mesita_api::archives::{SnapshotPath, pin_of};
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage, compose_labels};
 use mesita_api::projects::{Receipt, ServiceAction};
 use mesita_api::release_inputs::ServiceInputs;
-use mesita_definitions::{AppSpec, ReleaseRecord, State, writes_to_host};
+use mesita_definitions::{AppSpec, writes_to_host};
+use mesita_state::{ReleaseRecord, State};
 use serde::Deserialize;
 
 use super::containers::{name_of, scale_of};

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesita_definitions::{AppSpec, Operation};
+use mesita_definitions::AppSpec;
+use mesita_state::Operation;
 
 use super::containers::{is_one_off, project_of, service_id};
 use super::history::recorded_services;

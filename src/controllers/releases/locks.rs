@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mesita_base::time::Timestamp;
-use mesita_definitions::{Deployment, Plan, ReleaseOrder, ReleaseRecord, State, project_group};
+use mesita_state::{Deployment, Plan, ReleaseOrder, ReleaseRecord, State, project_group};
 
 use super::grace::GraceTime;
 use super::monitoring::DEFAULT_TIMEOUT;

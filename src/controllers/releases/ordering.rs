@@ -11,9 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::marathon::MarathonError;
-use mesita_definitions::{
-    Action, AppSpec, contested_data_or_address, ids, needed_apps, project_group, shared_data,
-};
+use mesita_definitions::{AppSpec, contested_data_or_address, ids, needed_apps, shared_data};
+use mesita_state::{Action, project_group};
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;

@@ -19,9 +19,10 @@ use mesita_api::projects::{
 use mesita_api::task_labels::{ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
-use mesita_definitions::{
-    Action, AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
-    ReleaseRecord, State, check_change, ids, new_version, project_group,
+use mesita_definitions::{AppSpec, Apps, check_change, ids};
+use mesita_state::{
+    Action, AppVersion, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder, ReleaseRecord,
+    State, new_version, project_group,
 };
 use serde_json::json;
 

@@ -14,9 +14,8 @@ use std::time::Duration;
 use mesita_api::jobs::JOB;
 use mesita_api::projects::{FailureCause, LEASE_SECONDS, ReleaseFailure, Verdict};
 use mesita_base::time::Mono;
-use mesita_definitions::{
-    AppSpec, EndRelease, Plan, ProjectRecord, ReleaseOrder, ReleaseRecord, State, ids, project_group,
-};
+use mesita_definitions::{AppSpec, ids};
+use mesita_state::{EndRelease, Plan, ProjectRecord, ReleaseOrder, ReleaseRecord, State, project_group};
 use serde_json::json;
 
 use super::containers::{is_create_only, is_one_off, scale_of};

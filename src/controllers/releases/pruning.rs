@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mesita_api::projects::{FailureCause, Leftovers, Prune, Pruned, ReleaseFailure, Verdict};
 use mesita_base::time::Mono;
-use mesita_definitions::{Operation, project_group};
+use mesita_state::{Operation, project_group};
 
 use super::containers::{is_one_off, name_of, scale_of};
 use super::progress::{OpenRelease, Releases, project_record};

@@ -15,7 +15,8 @@ use mesita_api::projects::{
     Verdict,
 };
 use mesita_api::releases::wants_rollback;
-use mesita_definitions::{AppSpec, DependencyCondition, EndRelease, Operation, ReleaseRecord, project_group};
+use mesita_definitions::{AppSpec, DependencyCondition};
+use mesita_state::{EndRelease, Operation, ReleaseRecord, project_group};
 use serde_json::json;
 
 use super::containers::{name_of, scale_of};

@@ -13,11 +13,12 @@ use std::sync::Arc;
 use mesita_api::ingress::labels::BackendPort;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ServiceAction;
+use mesita_definitions::AppSpec;
 use mesita_definitions::routes::{
     REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, is_http_proxy,
     route_rank,
 };
-use mesita_definitions::{AppSpec, Operation};
+use mesita_state::Operation;
 
 use super::containers::{described, name_of, project_of, service_id};
 use super::planning::ReleaseDraft;

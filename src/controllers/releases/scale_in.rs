@@ -12,8 +12,9 @@ use std::time::Duration;
 use mesita_api::kept_container::{HOOKS, Hooks};
 use mesita_api::projects::{Goal, Verdict};
 use mesita_base::time::Mono;
+use mesita_definitions::AppSpec;
 use mesita_definitions::routes::REMOVED_BY_RELEASE;
-use mesita_definitions::{AppSpec, Operation};
+use mesita_state::Operation;
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;

@@ -12,7 +12,8 @@ use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{Selection, ServiceAction};
 use mesita_api::v1::TaskState;
-use mesita_definitions::{AppSpec, Operation, State};
+use mesita_definitions::AppSpec;
+use mesita_state::{Operation, State};
 
 use super::containers::{container_name, is_create_only, name_of, scale_of};
 use super::planning::{ReleaseDraft, digest};

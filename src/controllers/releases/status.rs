@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use mesita_api::projects::{ProjectStatus, ServiceStatus, TaskStatus};
 use mesita_api::task_labels::PROJECT;
 use mesita_base::time::Mono;
-use mesita_definitions::{AppSpec, Operation, ReleaseOrder, project_group, shown_release};
+use mesita_definitions::AppSpec;
+use mesita_state::{Operation, ReleaseOrder, project_group, shown_release};
 
 use super::containers::{container_name, is_create_only, is_one_off, name_of, scale_of};
 use super::start_stop::removed_services;

@@ -11,7 +11,8 @@ use mesita_api::projects::crash_loop::MAX_ENDS;
 use mesita_api::projects::{FailureCause, Goal, ReleaseFailure, Verdict};
 use mesita_api::v1::TaskState;
 use mesita_base::time::Now;
-use mesita_definitions::{DependencyCondition, Instance, InstanceEnd};
+use mesita_definitions::DependencyCondition;
+use mesita_state::{Instance, InstanceEnd};
 
 use super::containers::{container_name, is_create_only, name_of};
 use super::progress::OpenRelease;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use mesita_api::v1::TaskState;
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
+use mesita_definitions::{AppSpec, Apps};
+use mesita_state::{Instance, Reservation, State};
 
 use crate::{
     AppsView, ClusterView, EndedInstance, Eviction, EvictionView, Health, InstanceView, Items, KnownAgent,

@@ -4,7 +4,7 @@ use mesita_api::copies::CopyState::{
     self, Competing, Current, Diverged, GivenUp, Missing, Moved, Outdated, Replaced,
 };
 use mesita_api::copies::{Disposal, Expected, VolumeClaim};
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 use serde_json::json;
 
 use super::harness::{Harness, assert_contains, copy};

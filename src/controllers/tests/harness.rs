@@ -12,9 +12,8 @@ use mesita_api::v1;
 use mesita_api::volume_orders::{OrderState, Step};
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{
-    AppSpec, Instance, InstanceEnd, OperationRecord, OperationsUpdate, Plan, Reply, new_version,
-};
+use mesita_definitions::AppSpec;
+use mesita_state::{Instance, InstanceEnd, OperationRecord, OperationsUpdate, Plan, Reply, new_version};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;

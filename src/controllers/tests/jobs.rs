@@ -1,7 +1,7 @@
 //! The runs of a job that is due every minute.
 
 use mesita_api::jobs::{Outcome, SCHEDULE};
-use mesita_definitions::jobs::JobUpdate;
+use mesita_state::jobs::JobUpdate;
 use serde_json::{Value, json};
 
 use super::harness::{Harness, assert_contains};

@@ -9,7 +9,7 @@ use mesita_api::projects::{
     ServiceDefinition, Verdict,
 };
 use mesita_api::task_labels::{PROJECT, SERVICE};
-use mesita_definitions::{ReleaseOrder, ReleaseRecord, shown_release};
+use mesita_state::{ReleaseOrder, ReleaseRecord, shown_release};
 use serde_json::{Value, json};
 
 use super::harness::{Harness, assert_contains};

@@ -1,6 +1,6 @@
 //! The keys of the secret store, and the encryption of secrets.
 //!
-//! The registry replicates secrets encrypted (`mesita_definitions::Secrets`). The keys are never in its log, its
+//! The registry replicates secrets encrypted (`mesita_state::Secrets`). The keys are never in its log, its
 //! snapshots or backups: each master has them in a file of its own ([`SecretKeys`]).
 //!
 //! 1. `marathon::run::secrets` encrypts a new value ([`SecretKey::seal`]) before the leader proposes it, and decrypts it

@@ -4,12 +4,13 @@ use std::ops::Range;
 
 use mesita_api::marathon::{App, Pod};
 use mesita_api::resources::Resources;
+use mesita_api::service::AppVersion;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::as_app;
 use crate::spec::amounts;
-use crate::{AppSpec, AppVersion, CheckedPort, HealthCheckSpec, HealthProbe, StatusCheckSpec, StatusProbe};
+use crate::{AppSpec, CheckedPort, HealthCheckSpec, HealthProbe, StatusCheckSpec, StatusProbe};
 
 /// What a pod has beyond an app.
 #[derive(Clone, Debug)]

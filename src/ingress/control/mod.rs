@@ -17,7 +17,7 @@ use mesita_api::marathon::MarathonError;
 use mesita_base::backoff::Backoff;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_crypto::secrets::SecretKeys;
-use mesita_definitions::{SealedSecret, Secrets, State};
+use mesita_state::{SealedSecret, Secrets, State};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -8,7 +8,8 @@ use mesita_api::ingress::labels::{Backend, BackendPort};
 use mesita_api::ingress::{Certificate, IngressState, Route};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{RequestedRoutes, RouteRank, is_http_proxy, route_rank};
-use mesita_definitions::{AppEntry, AppSpec, AppVersion, State, ids};
+use mesita_definitions::{AppSpec, ids};
+use mesita_state::{AppEntry, AppVersion, State};
 
 use super::certificate::ServerCertificate;
 

@@ -2,7 +2,8 @@ use std::collections::BTreeMap;
 
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
-use mesita_definitions::{AppVersion, Command, Instance, Reply, State, UnknownKeys, read};
+use mesita_definitions::{UnknownKeys, read};
+use mesita_state::{AppVersion, Command, Instance, Reply, State};
 use serde_json::{Value, json};
 
 use super::certificate::{CertificateError, ServerCertificate};
@@ -39,8 +40,7 @@ impl Cluster {
 
     fn change(&mut self, apps: Vec<AppVersion>, removed: Vec<String>) {
         let (deployment_id, version) = (self.version_ns.to_string(), Timestamp::from_nanos(self.version_ns));
-        let plan =
-            mesita_definitions::Plan { deployment_id, version, apps, removed, ..plan_without_changes() };
+        let plan = mesita_state::Plan { deployment_id, version, apps, removed, ..plan_without_changes() };
         self.apply(Command::Put(Box::new(plan)));
     }
 
@@ -80,8 +80,8 @@ impl Cluster {
     }
 }
 
-fn plan_without_changes() -> mesita_definitions::Plan {
-    mesita_definitions::Plan {
+fn plan_without_changes() -> mesita_state::Plan {
+    mesita_state::Plan {
         deployment_id: String::new(),
         version: Timestamp::default(),
         apps: Vec::new(),

@@ -18,7 +18,8 @@ use mesita_api::v1::{self, TaskState};
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
 use mesita_controllers::{EndedInstance, describe};
-use mesita_definitions::{Command, Instance, InstanceEnd, RestartPolicy};
+use mesita_definitions::RestartPolicy;
+use mesita_state::{Command, Instance, InstanceEnd};
 
 use super::io::Effect;
 use super::state::Services;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::deploy::TargetVersion;
 use super::state::Services;

@@ -1,7 +1,7 @@
 //! Stored definitions that cannot be read.
 
 use mesita_api::v1::TaskState::{TaskKilled, TaskRunning, TaskUnreachable};
-use mesita_definitions::State;
+use mesita_state::State;
 use serde_json::json;
 
 use super::Effect;

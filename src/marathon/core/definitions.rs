@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use mesita_controllers::Scale;
-use mesita_definitions::{AppEntry, AppSpec, AppVersion, Instance, State};
+use mesita_definitions::AppSpec;
+use mesita_state::{AppEntry, AppVersion, Instance, State};
 
 use super::app_state::AppState;
 use super::instance_status::InstanceStatus;

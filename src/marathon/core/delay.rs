@@ -9,7 +9,7 @@ use mesita_api::marathon::App;
 use mesita_api::v1;
 use mesita_base::backoff::Backoff;
 use mesita_base::time::{Mono, seconds_capped};
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 
 use super::completion::has_label;
 use super::matcher::{Reject, RejectReason};

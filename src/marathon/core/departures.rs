@@ -14,7 +14,8 @@ use mesita_api::replicas::Role;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_controllers::{AgentAvailability, Health, KnownAgent, replica_wait};
-use mesita_definitions::{AppSpec, Instance, writes_to_host};
+use mesita_definitions::{AppSpec, writes_to_host};
+use mesita_state::Instance;
 
 use super::instance_status::InstanceStatus;
 use super::io::Effect;

@@ -11,7 +11,8 @@ use mesita_api::v1::TaskState;
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::Now;
 use mesita_controllers::{Health, held_instances};
-use mesita_definitions::{AppSpec, Instance, KillSelection};
+use mesita_definitions::{AppSpec, KillSelection};
+use mesita_state::Instance;
 
 use super::app_state::AppState;
 use super::definitions::Version;

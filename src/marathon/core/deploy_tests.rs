@@ -1,7 +1,7 @@
 //! Upgrades, scaling, steps of deployments.
 
 use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning};
-use mesita_definitions::{Command, FIRST_START};
+use mesita_state::{Command, FIRST_START};
 use serde_json::json;
 
 use super::script_tests::{Script, app, check, seconds};

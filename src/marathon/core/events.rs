@@ -11,7 +11,8 @@ use mesita_api::marathon::{Event, HealthCheck};
 use mesita_api::v1::scheduler::event;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::address::host_port;
-use mesita_definitions::{Deployment, Instance, State, ids};
+use mesita_definitions::ids;
+use mesita_state::{Deployment, Instance, State};
 
 use super::io::{DeploymentChange, Effect, Input};
 use super::state::Services;

@@ -2,7 +2,8 @@
 
 use mesita_api::migration::Migration;
 use mesita_controllers::{Eviction, EvictionCause};
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::departures::keeps_data_in_one_place;
 use super::matcher::{Reject, RejectReason};

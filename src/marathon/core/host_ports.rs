@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::v1;
-use mesita_definitions::{AppSpec, HostPort, Instance, UsedPort};
+use mesita_definitions::{AppSpec, HostPort, UsedPort};
+use mesita_state::Instance;
 
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;

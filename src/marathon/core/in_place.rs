@@ -30,9 +30,10 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
 use mesita_controllers::KnownAgent;
 use mesita_definitions::{
-    AppSpec, HostPort, Instance, State, commonly_used_data, contested_data_or_address, ids, shared_address,
-    shared_data, uses_host_paths, writes_to_host,
+    AppSpec, HostPort, commonly_used_data, contested_data_or_address, ids, shared_address, shared_data,
+    uses_host_paths, writes_to_host,
 };
+use mesita_state::{Instance, State};
 
 use super::deploy::TargetVersion;
 use super::instance_status::InstanceStatus;

@@ -7,7 +7,8 @@ use mesita_api::replicas::Role;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_controllers::Health;
-use mesita_definitions::{AppSpec, HealthCheckSpec, Instance};
+use mesita_definitions::{AppSpec, HealthCheckSpec};
+use mesita_state::Instance;
 
 use super::completion::UnrecordedEnd;
 use super::departures::Departure;

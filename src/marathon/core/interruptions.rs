@@ -4,7 +4,8 @@ use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::forwarding::ProxyAbility;
 use mesita_api::task_labels::SERVICE;
 use mesita_controllers::contested_port;
-use mesita_definitions::{AppSpec, Plan, contested_data, shared_address};
+use mesita_definitions::{AppSpec, contested_data, shared_address};
+use mesita_state::Plan;
 
 use super::forwarding::{DirectAddress, has_forwardable_ports};
 use super::state::Services;

@@ -11,7 +11,7 @@ use mesita_api::v1::scheduler;
 use mesita_api::volume_orders::{OrderState, VolumeOrder};
 use mesita_api::{marathon, v1};
 use mesita_controllers::{InputsVerdict, RollbackInputs};
-use mesita_definitions::{Command, Deployment, Reply, State};
+use mesita_state::{Command, Deployment, Reply, State};
 
 /// An event that the core reacts to.
 #[derive(Clone, Debug)]

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use mesita_definitions::{AppSpec, AppVersion, Apps, State};
+use mesita_definitions::{AppSpec, Apps};
+use mesita_state::{AppVersion, State};
 
 use super::state::Services;
 

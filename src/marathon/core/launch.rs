@@ -11,7 +11,7 @@ use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
 use mesita_base::time::Now;
 use mesita_controllers::launch_claims;
-use mesita_definitions::{Command, Instance, Reservation};
+use mesita_state::{Command, Instance, Reservation};
 
 use super::delay::Delay;
 use super::deploy::TargetVersion;

@@ -3,7 +3,7 @@
 use mesita_api::v1;
 use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning, TaskStarting};
 use mesita_api::v1::scheduler::call;
-use mesita_definitions::{Command, ImageChange, StoredImage};
+use mesita_state::{Command, ImageChange, StoredImage};
 use serde_json::json;
 
 use super::script_tests::{Script, app, seconds};

@@ -12,7 +12,7 @@ use mesita_base::id::Role;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::{Command, Instance};
+use mesita_state::{Command, Instance};
 
 use super::instance_status::InstanceStatus;
 use super::io::Effect;

@@ -3,7 +3,7 @@
 use mesita_api::v1::TaskState::{TaskGone, TaskKilled, TaskRunning};
 use mesita_api::v1::scheduler::call;
 use mesita_api::v1::task_status::Reason;
-use mesita_definitions::{Command, Instance};
+use mesita_state::{Command, Instance};
 use serde_json::json;
 
 use super::Input;

@@ -6,7 +6,8 @@ use mesita_api::agent_names::node_name;
 use mesita_api::resources::{Ranges, Resources, Scalar};
 use mesita_api::v1;
 use mesita_base::rng::Rng;
-use mesita_definitions::{AppSpec, Attribute, Constraint, Field, HostPort, Instance, Operator, UsedPort};
+use mesita_definitions::{AppSpec, Constraint, Field, HostPort, Operator, UsedPort};
+use mesita_state::{Attribute, Instance};
 
 use super::host_ports::{OfferedPorts, PortUsers};
 use super::spread;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::v1;
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 
 use super::task_group::InstanceLaunch;
 

@@ -14,7 +14,8 @@ use mesita_api::resources::{Resources, Scalar};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Now, Timestamp};
 use mesita_controllers::{loss_advice, recovery_advice, transfer_reasons};
-use mesita_definitions::{AppSpec, Constraint, DependencyCondition, Instance, Operator, UsedPort};
+use mesita_definitions::{AppSpec, Constraint, DependencyCondition, Operator, UsedPort};
+use mesita_state::Instance;
 
 use super::instance_status::InstanceStatus;
 use super::matcher;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use mesita_api::task_exit::TaskExit;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Now, Timestamp};
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::io::Effect;
 use super::state::Services;

@@ -9,9 +9,8 @@ use mesita_api::v1::offer::operation::{LaunchGroup, Type};
 use mesita_api::v1::scheduler::call;
 use mesita_api::v1::volume::source::sandbox_path::Type as SandboxType;
 use mesita_base::time::Timestamp;
-use mesita_definitions::{
-    Action, AppVersion, Command, Plan, SealedSecret, SecretChange, check_pod, read_pod,
-};
+use mesita_definitions::{check_pod, read_pod};
+use mesita_state::{Action, AppVersion, Command, Plan, SealedSecret, SecretChange};
 use serde_json::{Value, json};
 
 use super::script_tests::{Script, seconds};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mesita_api::v1::TaskState;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{Failure, Instance};
+use mesita_state::{Failure, Instance};
 
 use super::state::Services;
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_definitions::{AppSpec, Instance, needed_secrets};
+use mesita_definitions::{AppSpec, needed_secrets};
+use mesita_state::Instance;
 
 /// The apps that need each thing of one kind, by its name.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use mesita_api::v1::offer::operation::{Destroy, Type, Unreserve};
 use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::{Command, Instance, Reservation, ReservationChange};
+use mesita_state::{Command, Instance, Reservation, ReservationChange};
 
 use super::io::Effect;
 use super::launch::role_of;

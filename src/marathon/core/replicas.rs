@@ -4,7 +4,8 @@ use mesita_api::deploy_policy::node_attributes::{ARCH, OS};
 use mesita_api::replicas::{LAUNCH_TEMPLATES, TEMPLATES};
 use mesita_api::v1;
 use mesita_controllers::{has_outdated_task, is_up, replica_wait, replicas_of, spread_refusal};
-use mesita_definitions::{AppSpec, Instance, writes_to_host};
+use mesita_definitions::{AppSpec, writes_to_host};
+use mesita_state::Instance;
 
 use super::departures::Departure;
 use super::matcher::{Reject, RejectReason};

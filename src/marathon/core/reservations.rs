@@ -18,7 +18,8 @@ use mesita_api::v1::offer::Operation;
 use mesita_api::v1::offer::operation::{Create, Reserve, Type};
 use mesita_base::time::Now;
 use mesita_controllers::{loss_advice, volume_hold};
-use mesita_definitions::{AppSpec, Instance, Reservation, ids};
+use mesita_definitions::{AppSpec, ids};
+use mesita_state::{Instance, Reservation};
 
 use super::app_state::{AppState, FreeInstanceId};
 use super::deploy::TargetVersion;
@@ -251,7 +252,7 @@ impl Services {
         }
         let uuid = self.rng.uuid().to_string();
         let paths = app.persistent_volumes.iter().map(|volume| volume.container_path.as_str());
-        let new_volumes = || mesita_definitions::new_local_volumes(app.id(), &uuid, app.role.as_str(), paths);
+        let new_volumes = || mesita_state::new_local_volumes(app.id(), &uuid, app.role.as_str(), paths);
         Instance {
             instance_id: format!("{}.instance-{uuid}", ids::safe(app.id())),
             incarnation: 1,

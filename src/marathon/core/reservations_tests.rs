@@ -6,7 +6,8 @@ use mesita_api::resources::{Resources, conversion};
 use mesita_api::v1::TaskState::{self, TaskError, TaskFailed, TaskKilled, TaskRunning, TaskUnreachable};
 use mesita_api::v1::offer::operation::Type::{self, Create, Destroy, Launch, Reserve, Unreserve};
 use mesita_api::v1::scheduler::call;
-use mesita_definitions::{Command, ReservationChange, UnknownKeys, check, read};
+use mesita_definitions::{UnknownKeys, check, read};
+use mesita_state::{Command, ReservationChange};
 use serde_json::{Value, json};
 
 use super::script_tests::{Script, seconds};

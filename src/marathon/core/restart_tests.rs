@@ -1,7 +1,7 @@
 //! State that must survive a restart.
 
 use mesita_api::v1::TaskState::TaskRunning;
-use mesita_definitions::Instance;
+use mesita_state::Instance;
 use prost::Message as _;
 use serde_json::json;
 

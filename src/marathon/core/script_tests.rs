@@ -11,7 +11,7 @@ use mesita_api::v1::scheduler::{self, Call, Event, call, event};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::id::Role;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{Action, AppVersion, Command, Instance, Plan, State};
+use mesita_state::{Action, AppVersion, Command, Instance, Plan, State};
 use serde_json::{Value, json};
 
 use super::{Effect, Input, ProbeTarget, Services};

@@ -114,7 +114,7 @@ mod tests {
     use mesita_api::secrets::secrets_of;
     use mesita_api::v1::TaskState::{TaskFailed, TaskRunning};
     use mesita_api::v1::scheduler::call;
-    use mesita_definitions::{Command, Instance, SealedSecret, SecretChange};
+    use mesita_state::{Command, Instance, SealedSecret, SecretChange};
     use serde_json::{Value, json};
 
     use super::*;

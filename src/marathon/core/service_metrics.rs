@@ -5,7 +5,7 @@ use mesita_api::metrics::{Kind, Metrics, Writer};
 use mesita_api::v1::TaskState;
 use mesita_controllers::replica_volumes;
 use mesita_definitions::AppSpec;
-use mesita_definitions::jobs::failed_run;
+use mesita_state::jobs::failed_run;
 
 use super::state::Services;
 

@@ -9,7 +9,8 @@ use mesita_api::service_names::{names_of_others, network_names};
 use mesita_api::task_labels::{PROJECT, SERVICE, SERVICE_NAMES, ServiceNames};
 use mesita_api::v1;
 use mesita_base::id::NodeId;
-use mesita_definitions::{AppSpec, Instance, ids};
+use mesita_definitions::{AppSpec, ids};
+use mesita_state::Instance;
 use serde_json::json;
 
 use super::state::Services;

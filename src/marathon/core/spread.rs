@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use mesita_api::v1;
-use mesita_definitions::{AppSpec, Field, Instance};
+use mesita_definitions::{AppSpec, Field};
+use mesita_state::Instance;
 
 use super::matcher;
 

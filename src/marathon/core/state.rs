@@ -9,7 +9,7 @@ use mesita_base::deadlines::Deadlines;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_controllers::{Eviction, Jobs, Nodes, Operations, Records, Releases};
-use mesita_definitions::{Command, Reply, State};
+use mesita_state::{Command, Reply, State};
 
 use super::app_state::AppState;
 use super::definitions::AppDefinitions;

@@ -1,7 +1,8 @@
 //! The check of an app, or of a container of a pod, whose result `/v2` only shows (Mesos CheckInfo).
 
 use mesita_api::v1;
-use mesita_definitions::{AppSpec, Instance, StatusCheckSpec, StatusProbe};
+use mesita_definitions::{AppSpec, StatusCheckSpec, StatusProbe};
+use mesita_state::Instance;
 
 use super::task::{checked_port, program};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
-use mesita_definitions::{Command, Deployment, FIRST_START, State};
+use mesita_state::{Command, Deployment, FIRST_START, State};
 
 use super::io::Effect;
 use super::state::Services;

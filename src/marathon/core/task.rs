@@ -14,8 +14,9 @@ use mesita_base::time::Timestamp;
 use mesita_base::variables::last_of_each;
 use mesita_controllers::{dump_services, load_commands};
 use mesita_definitions::{
-    AppSpec, CheckedPort, HealthCheckSpec, HealthProbe, HostPort, Instance, NetworkMode, PortSpec, ids,
+    AppSpec, CheckedPort, HealthCheckSpec, HealthProbe, HostPort, NetworkMode, PortSpec, ids,
 };
+use mesita_state::Instance;
 
 use super::secrets;
 use super::state::Services;

@@ -8,7 +8,8 @@ use mesita_api::marathon::{App, Docker, LinuxInfo, Network, Volume};
 use mesita_api::resources::{Ranges, Resources};
 use mesita_api::v1;
 use mesita_api::v1::container_info::{DockerInfo, MesosInfo, Type, docker_info};
-use mesita_definitions::{AppSpec, Instance, NetworkMode, PortSpec};
+use mesita_definitions::{AppSpec, NetworkMode, PortSpec};
+use mesita_state::Instance;
 
 use super::secrets;
 use super::task::label;

@@ -7,7 +7,8 @@ use mesita_api::replicas::Role;
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
 use mesita_controllers::Health;
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::instance_status::InstanceStatus;
 

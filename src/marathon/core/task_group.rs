@@ -9,7 +9,8 @@ use mesita_api::v1::offer::Operation;
 use mesita_api::v1::offer::operation::{Launch, LaunchGroup, Type as OperationType};
 use mesita_base::time::Timestamp;
 use mesita_base::variables::last_of_each;
-use mesita_definitions::{AppSpec, ContainerSpec, Instance, PodSpec};
+use mesita_definitions::{AppSpec, ContainerSpec, PodSpec};
+use mesita_state::Instance;
 
 use super::matcher::Match;
 use super::reservations::prepare;

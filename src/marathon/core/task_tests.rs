@@ -3,7 +3,8 @@
 use mesita_api::resources::Resources;
 use mesita_api::secrets::registry_login;
 use mesita_api::v1;
-use mesita_definitions::{AppSpec, Instance, UnknownKeys, check, read};
+use mesita_definitions::{AppSpec, UnknownKeys, check, read};
+use mesita_state::Instance;
 use serde_json::{Value, json};
 
 use super::task::task_info;

@@ -6,7 +6,8 @@ use mesita_api::marathon::UnreachableStrategy;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_controllers::{last_backup, loss_advice};
-use mesita_definitions::{AppSpec, Command, Instance, State};
+use mesita_definitions::AppSpec;
+use mesita_state::{Command, Instance, State};
 
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;

@@ -7,7 +7,7 @@ use mesita_api::copies::VOLUME_REFUSED;
 use mesita_api::v1::scheduler::{Event, call, event};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::Now;
-use mesita_definitions::{Command, Failure, Instance};
+use mesita_state::{Command, Failure, Instance};
 
 use super::app_state::FreeInstanceId;
 use super::completion::{failed_by_itself, has_label};

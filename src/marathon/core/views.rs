@@ -5,7 +5,8 @@ use std::sync::Arc;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_controllers::{CopyProblems, copy_reasons, describe, transfer_reasons};
-use mesita_definitions::{AppSpec, HealthCheckSpec, Instance, overlap_warning};
+use mesita_definitions::{AppSpec, HealthCheckSpec, overlap_warning};
+use mesita_state::Instance;
 
 use super::instance_status::{CheckStatus, InstanceStatus};
 use super::matcher::Reject;

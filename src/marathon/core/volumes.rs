@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use mesita_controllers::{loss_advice, recovery_advice, volume_hold};
-use mesita_definitions::{AppSpec, Instance};
+use mesita_definitions::AppSpec;
+use mesita_state::Instance;
 
 use super::instance_status::InstanceStatus;
 use super::matcher::{Reject, RejectReason};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning, TaskUnreachable};
 use mesita_api::v1::scheduler::call;
-use mesita_definitions::Command;
+use mesita_state::Command;
 use serde_json::{Value, json};
 
 use super::Input;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use mesita_api::marathon::MarathonError;
-use mesita_definitions::State;
+use mesita_state::State;
 
 use super::event_loop::PendingRequest;
 use super::requests::Proposal;

@@ -19,13 +19,13 @@ use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
-use mesita_definitions::{ProjectAccess, with_owners};
 use mesita_messages::TypedResponse;
 use mesita_registry::core::{
     COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_COPIES, RECORDS_OWNERS, RECORDS_PROJECTS,
     Reply, State as RegistryState,
 };
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
+use mesita_state::{ProjectAccess, with_owners};
 use tokio::sync::{mpsc, oneshot};
 
 use self::observers::Observers;
@@ -81,7 +81,7 @@ enum LoopEvent {
         proposal: Box<Proposal>,
         /// Where the request comes from, if it has definitions of apps or changes a pod.
         posted: Option<Origin>,
-        outcome: Result<mesita_definitions::Reply, MarathonError>,
+        outcome: Result<mesita_state::Reply, MarathonError>,
         answer: AnswerSender<TypedResponse>,
     },
     Probed {
@@ -323,7 +323,7 @@ impl ServiceLoop {
                 self.refresh(term, effects);
                 let reply = match reply {
                     Reply::Service(reply) => reply,
-                    Reply::Done | Reply::Refused(_) => mesita_definitions::Reply::Done,
+                    Reply::Done | Reply::Refused(_) => mesita_state::Reply::Done,
                 };
                 Input::Committed { seq, reply }
             }
@@ -331,7 +331,7 @@ impl ServiceLoop {
                 self.publish_change(term, &proposal.command, posted.as_ref(), &outcome);
                 self.refresh(term, effects);
                 let tasks = term.changes.end();
-                if outcome == Ok(mesita_definitions::Reply::Done) && !tasks.is_empty() {
+                if outcome == Ok(mesita_state::Reply::Done) && !tasks.is_empty() {
                     term.core.handle(Input::Kill { tasks }, self.clock.now(), effects);
                 }
                 // The client may have disconnected.
@@ -421,7 +421,7 @@ impl ServiceLoop {
                 tokio::spawn(async move {
                     let outcome = match committed.await.map(|committed| committed.reply) {
                         Ok(Reply::Service(reply)) => Ok(reply),
-                        Ok(Reply::Done | Reply::Refused(_)) => Ok(mesita_definitions::Reply::Done),
+                        Ok(Reply::Done | Reply::Refused(_)) => Ok(mesita_state::Reply::Done),
                         Err(error) => {
                             Err(MarathonError::Unavailable(format!("the change was not recorded: {error}")))
                         }

@@ -22,12 +22,12 @@ use mesita_base::future::BoxFuture;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
-use mesita_definitions::ProjectAccess;
-use mesita_definitions::Projects;
 use mesita_messages::operations::{BackupOverview, OperationAnswer};
 use mesita_messages::services::{ServiceSummary, ShutdownProgress};
 use mesita_messages::{Document, ServiceStatusApi, TypedResponse};
 use mesita_registry::run::{Registry, run_while_leading};
+use mesita_state::ProjectAccess;
+use mesita_state::Projects;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};

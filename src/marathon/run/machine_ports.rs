@@ -9,8 +9,9 @@ use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::Apply;
 use mesita_api::replicas::REPLICA;
 use mesita_api::task_labels::SERVICE;
+use mesita_definitions::AppSpec;
 use mesita_definitions::routes::RequestedRoutes;
-use mesita_definitions::{AppSpec, State};
+use mesita_state::State;
 
 /// Where the node of this master listens for services.
 #[derive(Clone, Debug)]
@@ -109,7 +110,7 @@ fn is_port_of_app(state: &State, number: u16) -> bool {
 mod tests {
     use mesita_api::projects::ServiceDefinition;
     use mesita_base::time::Timestamp;
-    use mesita_definitions::{Command, Plan, new_version};
+    use mesita_state::{Command, Plan, new_version};
     use serde_json::{Value, json};
 
     use super::*;

@@ -8,9 +8,10 @@ use mesita_api::marathon::{MarathonError, SecretRequest};
 use mesita_api::secrets::{MAX_SECRET_BYTES, SecretValue, secrets_of, with_value};
 use mesita_api::v1::{self, scheduler};
 use mesita_crypto::secrets::{CipherError, SecretKey, SecretKeys};
-use mesita_definitions::{Secrets, check_secret_name};
+use mesita_definitions::check_secret_name;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::run::Registry;
+use mesita_state::Secrets;
 
 use super::requests::{check_version, no_secret};
 
@@ -155,7 +156,7 @@ mod tests {
 
     use mesita_api::secrets::{reference, value_of};
     use mesita_base::time::Timestamp;
-    use mesita_definitions::{Command, SealedSecret, SecretChange, State};
+    use mesita_state::{Command, SealedSecret, SecretChange, State};
 
     use super::*;
 

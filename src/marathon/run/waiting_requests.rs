@@ -11,7 +11,7 @@ use mesita_api::v1::TaskState;
 use mesita_api::v1::scheduler::Event;
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::{Instance, State};
+use mesita_state::{Instance, State};
 
 use super::event_loop::PendingRequest;
 
@@ -130,14 +130,14 @@ mod tests {
     use mesita_api::v1::scheduler::event;
     use mesita_api::v1::{TaskId, TaskStatus};
     use mesita_base::time::Timestamp;
-    use mesita_definitions::{Command, Plan};
+    use mesita_state::{Command, Plan};
     use tokio::sync::oneshot;
 
     use super::*;
 
     fn state_with(tasks: &[&str]) -> State {
         let mut state = State::default();
-        let version = mesita_definitions::AppVersion { id: "/a".into(), ..Default::default() };
+        let version = mesita_state::AppVersion { id: "/a".into(), ..Default::default() };
         let plan = Plan {
             deployment_id: "d".into(),
             version: Timestamp::default(),

@@ -9,9 +9,9 @@ use mesita_api::archives::ArchiveId;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock as _;
-use mesita_definitions::{Command, ImageChange, ImagesInUse};
 use mesita_registry::core::Change;
 use mesita_registry::run::Registry;
+use mesita_state::{Command, ImageChange, ImagesInUse};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::masters::Masters;

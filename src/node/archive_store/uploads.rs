@@ -15,9 +15,9 @@ use mesita_api::interfaces::archives::{
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_definitions::{Command, ImageChange, MAX_IMAGES, StoredImage};
 use mesita_registry::core::{COMPLETES_SERVICES, Change, Standing, State};
 use mesita_registry::run::{RecordError, Registry};
+use mesita_state::{Command, ImageChange, MAX_IMAGES, StoredImage};
 
 use super::store::{Store, StoreError};
 

@@ -16,13 +16,14 @@ use mesita_api::interfaces::cluster::{ApiTokenRequest, ApiTokenStatus, CreatedTo
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
-use mesita_definitions::{ProjectAccess, ids, project_group};
+use mesita_definitions::ids;
 use mesita_os::files;
 use mesita_registry::core::{
     AccessChange, ApiToken, Change, KNOWS_API_TOKENS, RECORDS_PROJECTS, State, check_token_name,
 };
 use mesita_registry::run::Registry;
 use mesita_server::{Caller, TokenCheck};
+use mesita_state::{ProjectAccess, project_group};
 use mesita_transport::{Digest, api_token, digests_match, secret_digest};
 use tokio::sync::watch;
 

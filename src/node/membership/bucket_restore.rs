@@ -9,11 +9,10 @@ use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
 use mesita_crypto::secrets::{KEY_FILE, SecretKeys};
-use mesita_definitions::{
-    self as definitions, OperationRecord, OperationsUpdate, SealedSecret, SecretChange,
-};
+use mesita_definitions::{self as definitions};
 use mesita_os::files;
 use mesita_registry::core::{Change, Command, Standing, State, TokenEntry};
+use mesita_state::{OperationRecord, OperationsUpdate, SealedSecret, SecretChange};
 use mesita_transport::{Authority, Token, secret_digest};
 use mesita_volumes::cluster_archive::{ClusterFolder, ClusterState};
 

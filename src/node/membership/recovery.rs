@@ -162,7 +162,7 @@ fn fill(snapshot: &Snapshot, root: &Path, complete: Completion<'_>) -> Result<()
     let mut state = backup.state.clone();
     let time = SystemClock::new().now().wall;
     if let Some(update) = mesita_marathon::core::after_snapshot_restore(&state, time) {
-        let change = Change::Service(mesita_definitions::Command::Operations(Box::new(update)));
+        let change = Change::Service(mesita_state::Command::Operations(Box::new(update)));
         state.apply(Command { time, change });
     }
     // Use a new node id: the nodes with the old ids may still run somewhere.

@@ -12,9 +12,9 @@ use mesita_base::clock::SystemClock;
 use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock as _;
 use mesita_crypto::secrets::{KEY_FILE, SecretKey, SecretKeys};
-use mesita_definitions::{Command, SecretChange};
 use mesita_registry::core::{COMPLETES_SERVICES, Change};
 use mesita_registry::run::Registry;
+use mesita_state::{Command, SecretChange};
 use mesita_transport::Dialler;
 use tokio::time::Instant;
 

@@ -153,7 +153,7 @@ pub enum Change {
     /// Changes the maintenance schedule, or the mode of machines. Since version 11.
     Maintenance(MaintenanceChange),
     /// A command of the service framework.
-    Service(mesita_definitions::Command),
+    Service(mesita_state::Command),
     /// Every master understands commands of this version from now on.
     RaiseVersion(u32),
 }
@@ -166,7 +166,7 @@ pub enum Reply {
     /// The command does not fit the state, and changed nothing.
     Refused(Refusal),
     /// The reply of the service framework's state.
-    Service(mesita_definitions::Reply),
+    Service(mesita_state::Reply),
 }
 
 /// Why bytes cannot be decoded: they are malformed, or a later version wrote them.
@@ -174,8 +174,8 @@ pub enum Reply {
 #[error("{0}; upgrade this node")]
 pub struct DecodeError(pub String);
 
-impl From<mesita_definitions::DecodeError> for DecodeError {
-    fn from(error: mesita_definitions::DecodeError) -> Self {
+impl From<mesita_state::DecodeError> for DecodeError {
+    fn from(error: mesita_state::DecodeError) -> Self {
         Self(error.to_string())
     }
 }
@@ -336,7 +336,7 @@ impl Change {
             Wire::ChangeSharing(change) => Self::Sharing(SharingChange::from_wire(change)),
             Wire::SetSchedule(schedule) => Self::Maintenance(MaintenanceChange::Schedule(schedule)),
             Wire::SetMachinesDown(set) => Self::Maintenance(MaintenanceChange::from_wire(set)),
-            Wire::Service(bytes) => Self::Service(mesita_definitions::Command::decode(&bytes)?),
+            Wire::Service(bytes) => Self::Service(mesita_state::Command::decode(&bytes)?),
             Wire::RaiseVersion(raise) => Self::RaiseVersion(check_version(raise.version)?),
         })
     }

@@ -12,7 +12,7 @@ use mesita_base::id::{AgentId, FrameworkId, NodeId};
 use mesita_base::planted::{self, Bug};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
-use mesita_definitions::Command as ServiceCommand;
+use mesita_state::Command as ServiceCommand;
 
 use super::access::{ApiAccess, ApiToken};
 use super::authority::{Authority, ReplacedAuthority};
@@ -74,7 +74,7 @@ pub struct State {
     version: u32,
     agents: SharedMap<AgentId, AgentEntry>,
     frameworks: SharedMap<FrameworkId, FrameworkEntry>,
-    service: Arc<mesita_definitions::State>,
+    service: Arc<mesita_state::State>,
     masters: Arc<Masters>,
     joining: Arc<Joining>,
     access: Arc<ApiAccess>,
@@ -214,7 +214,7 @@ impl State {
 
     /// The state of the service framework.
     #[must_use]
-    pub fn service(&self) -> &Arc<mesita_definitions::State> {
+    pub fn service(&self) -> &Arc<mesita_state::State> {
         &self.service
     }
 

@@ -365,8 +365,8 @@ fn a_gone_agent_never_returns() {
 fn with_volumes(version: u32, attributes: &[v1::Attribute]) -> State {
     let mut state = State::default();
     apply(&mut state, Change::RaiseVersion(version));
-    let app = mesita_definitions::AppVersion { id: "/db".to_owned(), ..Default::default() };
-    let plan = mesita_definitions::Plan {
+    let app = mesita_state::AppVersion { id: "/db".to_owned(), ..Default::default() };
+    let plan = mesita_state::Plan {
         deployment_id: "d".to_owned(),
         version: Timestamp::from_nanos(1),
         apps: vec![app],
@@ -377,7 +377,7 @@ fn with_volumes(version: u32, attributes: &[v1::Attribute]) -> State {
         release: None,
         group_changes: None,
     };
-    apply(&mut state, Change::Service(mesita_definitions::Command::Put(Box::new(plan))));
+    apply(&mut state, Change::Service(mesita_state::Command::Put(Box::new(plan))));
     for number in [1_u8, 2, 3] {
         let info = Arc::new(v1::AgentInfo {
             attributes: attributes.to_vec(),
@@ -385,16 +385,16 @@ fn with_volumes(version: u32, attributes: &[v1::Attribute]) -> State {
         });
         let admit = Change::AdmitAgent { info, node: Some(node(number.into())) };
         assert_eq!(apply(&mut state, admit), Reply::Done);
-        let instance = mesita_definitions::Instance {
+        let instance = mesita_state::Instance {
             instance_id: format!("db.{number}"),
             app_id: "/db".to_owned(),
             agent_id: format!("S{number}"),
-            local_volumes: Some(mesita_definitions::LocalVolumes::default()),
+            local_volumes: Some(mesita_state::LocalVolumes::default()),
             ..Default::default()
         };
         for started_ns in [None, Some(1)] {
-            let instance = Box::new(mesita_definitions::Instance { started_ns, ..instance.clone() });
-            apply(&mut state, Change::Service(mesita_definitions::Command::RecordInstance(instance)));
+            let instance = Box::new(mesita_state::Instance { started_ns, ..instance.clone() });
+            apply(&mut state, Change::Service(mesita_state::Command::RecordInstance(instance)));
         }
     }
     state
@@ -416,8 +416,8 @@ fn the_volume_of_a_removed_node_stays_recorded_until_it_is_given_up() {
     apply(&mut state, Change::RemoveNode { id: node(1) });
     assert_eq!(reserved(&state), ["S1", "S2", "S3"]);
     let instance_ids = vec!["db.1".to_owned(), "db.2".to_owned()];
-    let release = mesita_definitions::ReservationChange::Release { instance_ids };
-    apply(&mut state, Change::Service(mesita_definitions::Command::Reservations(release)));
+    let release = mesita_state::ReservationChange::Release { instance_ids };
+    apply(&mut state, Change::Service(mesita_state::Command::Reservations(release)));
     assert_eq!(reserved(&state), ["S2", "S3"], "only an agent that is there destroys its volume first");
 }
 

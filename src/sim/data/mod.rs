@@ -16,9 +16,9 @@ use std::time::Duration;
 use mesita_api::volume_orders::VolumeOrder;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::Command;
 use mesita_marathon::core::{Effect, Input, Services};
 use mesita_registry::core::{self as registry, Change, Reply, State, VERSION};
+use mesita_state::Command;
 
 use self::master::Machine;
 use self::rules::Ledger;
@@ -167,9 +167,8 @@ impl DataWorld {
             Message::Proposal(seq, command) => {
                 let before = self.registry.service().clone();
                 let reply = self.record(Change::Service(Command::clone(&command)));
-                let reply =
-                    if let Reply::Service(reply) = reply { reply } else { mesita_definitions::Reply::Done };
-                if reply == mesita_definitions::Reply::Done {
+                let reply = if let Reply::Service(reply) = reply { reply } else { mesita_state::Reply::Done };
+                if reply == mesita_state::Reply::Done {
                     self.check_command(&command, &before);
                 }
                 seq.into_iter().for_each(|seq| self.handle(Input::Committed { seq, reply: reply.clone() }));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::transfers::{Backup, Phase, Purpose, Transfer};
 use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
-use mesita_definitions::{Command, State};
+use mesita_state::{Command, State};
 use serde_json::Value;
 
 use super::DataWorld;

@@ -4,10 +4,10 @@ use mesita_api::copies::CopyState;
 use mesita_api::marathon::App;
 use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, TransferRequest};
 use mesita_base::time::Timestamp;
-use mesita_definitions::{Action, AppVersion, Command, Plan};
 use mesita_marathon::core::{Input, after_snapshot_restore};
 use mesita_messages::operations::OperationAnswer;
 use mesita_registry::core::{Change, Standing};
+use mesita_state::{Action, AppVersion, Command, Plan};
 use serde_json::json;
 
 use super::{DataWorld, Message};

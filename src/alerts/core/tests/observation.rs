@@ -1,11 +1,11 @@
 use mesita_api::ingress::Certificate;
 use mesita_api::interfaces::cluster::ClusterStatus;
 use mesita_api::volume_record::VolumeRecord;
-use mesita_definitions::{
+use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
+use mesita_state::{
     AppVersion, Command, Instance, InstanceEnd, OperationRecord, OperationsUpdate, Plan, ProjectRecord,
     ReleaseRecord, State,
 };
-use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
 use serde_json::{Value, json};
 
 use super::*;

@@ -11,9 +11,9 @@ use mesita_controllers::{
     Command, Context, PlannedRelease, Records, ReleasesView, app_failure, await_reports_after_restore,
     held_services, launch_conditions, plan_release, volume_names,
 };
-use mesita_definitions::{Instance, OperationsUpdate, ReleaseOrder, State};
 use mesita_messages::operations::OperationAnswer;
 use mesita_registry::core::State as RegistryState;
+use mesita_state::{Instance, OperationsUpdate, ReleaseOrder, State};
 
 use crate::core::app_state::AppState;
 use crate::core::{ClusterAgent, Effect, Services};
@@ -42,7 +42,7 @@ impl Services {
         match command {
             Command::Propose(proposal) => _ = self.propose(*proposal, effects),
             Command::Record(update) => {
-                let seq = self.propose(mesita_definitions::Command::Operations(update), effects);
+                let seq = self.propose(mesita_state::Command::Operations(update), effects);
                 self.operations.on_proposed(seq);
             }
             Command::Kill(instance) => self.kill(&instance, now, effects),
@@ -149,7 +149,7 @@ impl Services {
     /// Ends the attempt of a job whose instance is about to be removed.
     pub(in crate::core) fn note_run_removal(&mut self, instance: &Instance, effects: &mut Vec<Effect>) {
         if let Some(update) = self.status_of(instance).and_then(|one| self.jobs.interrupt(self, one.view())) {
-            self.propose(mesita_definitions::Command::Job(Box::new(update)), effects);
+            self.propose(mesita_state::Command::Job(Box::new(update)), effects);
         }
     }
 

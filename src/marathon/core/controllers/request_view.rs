@@ -8,8 +8,9 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ProjectStatus;
 use mesita_api::transfers::{Transfer, TransferRequest};
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::{AppSpec, OperationsUpdate, Reservation, StoppingTasks};
+use mesita_definitions::{AppSpec, StoppingTasks};
 use mesita_messages::operations::OperationAnswer;
+use mesita_state::{OperationsUpdate, Reservation};
 
 use crate::core::Services;
 

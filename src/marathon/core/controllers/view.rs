@@ -8,7 +8,8 @@ use mesita_controllers::{
     AppsView, ClusterView, EndedInstance, Eviction, EvictionView, InstanceView, Items, KnownAgent, Nodes,
     OperationsView, PlacementView, Records, ReleasesView, VolumesView,
 };
-use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
+use mesita_definitions::{AppSpec, Apps};
+use mesita_state::{Instance, Reservation, State};
 
 use crate::core::Services;
 use crate::core::departures::Departure;

@@ -10,9 +10,8 @@ use mesita_api::v1;
 use mesita_api::v1::TaskState;
 use mesita_api::v1::scheduler::{Call, Event, call, event};
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{
-    AppSpec, AppVersion, Command, Instance, Plan, RestartPolicy, State, UnknownKeys, check, read,
-};
+use mesita_definitions::{AppSpec, RestartPolicy, UnknownKeys, check, read};
+use mesita_state::{AppVersion, Command, Instance, Plan, State};
 use serde_json::{Value, json};
 
 use crate::core::{DeploymentChange, Effect, Input, Services, plan};

@@ -6,7 +6,7 @@ use mesita_api::interfaces::{EventStream, Origin};
 use mesita_api::marathon::MarathonError;
 use mesita_api::metrics::MarathonMetrics;
 use mesita_base::time::{Clock as _, Mono};
-use mesita_definitions::{Command, Deployment, Reply};
+use mesita_state::{Command, Deployment, Reply};
 
 use super::event_readers::EventReaders;
 use super::{ServiceLoop, Term};

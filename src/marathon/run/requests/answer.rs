@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use mesita_api::marathon::{Done, MarathonError, Request};
 use mesita_base::time::{Now, Timestamp};
-use mesita_definitions::{AppEntry, Command, State};
 use mesita_messages::deployments::StartedDeployment;
 use mesita_messages::services::ShutdownProgress;
 use mesita_messages::{Definition, Document, TypedResponse};
 use mesita_registry::core::State as RegistryState;
+use mesita_state::{AppEntry, Command, State};
 
 use super::kill::KillMode;
 use super::{cancel, change, groups, kill, pods, read, secrets, show, volumes};
@@ -148,23 +148,23 @@ pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> R
 }
 
 /// Why the registry has not applied a change.
-pub(super) fn refusal(reply: mesita_definitions::Reply) -> Result<(), MarathonError> {
+pub(super) fn refusal(reply: mesita_state::Reply) -> Result<(), MarathonError> {
     match reply {
-        mesita_definitions::Reply::Locked(deployments) => Err(MarathonError::Locked(deployments)),
-        mesita_definitions::Reply::Exists(id) => Err(show::exists(&id)),
-        mesita_definitions::Reply::Missing(id) => Err(not_found(&id)),
-        mesita_definitions::Reply::Outdated => {
+        mesita_state::Reply::Locked(deployments) => Err(MarathonError::Locked(deployments)),
+        mesita_state::Reply::Exists(id) => Err(show::exists(&id)),
+        mesita_state::Reply::Missing(id) => Err(not_found(&id)),
+        mesita_state::Reply::Outdated => {
             let problem = "nothing was changed, because a rollback, a run or another step of the cluster came first; try again";
             Err(MarathonError::Unavailable(problem.to_owned()))
         }
-        mesita_definitions::Reply::Done => Ok(()),
+        mesita_state::Reply::Done => Ok(()),
     }
 }
 
 /// Returns the response to a change that the registry has processed.
 pub(in crate::run) fn change_response(
     proposal: Proposal,
-    reply: mesita_definitions::Reply,
+    reply: mesita_state::Reply,
 ) -> Result<TypedResponse, MarathonError> {
     refusal(reply)?;
     let deployment = proposal.deployment_id;

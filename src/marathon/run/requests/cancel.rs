@@ -1,8 +1,8 @@
 //! Cancels a deployment: stops it half-way, or starts another deployment that undoes it.
 
 use mesita_api::marathon::{Done, MarathonError};
-use mesita_definitions::{Command, Deployment};
 use mesita_messages::TypedResponse;
+use mesita_state::{Command, Deployment};
 
 use super::answer::{ChangeReply, Proposal, RequestContext};
 use super::change::Draft;
@@ -66,8 +66,8 @@ mod tests {
 
     use mesita_api::marathon::Mode;
     use mesita_base::time::{Now, Timestamp};
-    use mesita_definitions::State;
     use mesita_registry::core::State as RegistryState;
+    use mesita_state::State;
     use serde_json::{Value, json};
 
     use super::super::change;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use mesita_api::marathon::{App, Detail, MarathonError, Mode, Pod};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{
-    AppEntry, AppSpec, AppVersion, Apps, Command, FIRST_START, Group, GroupChanges, Groups, Plan, ReadError,
-    State, UnknownKeys, check_change, ids, needed_apps, new_version,
+    AppSpec, Apps, Group, Groups, ReadError, UnknownKeys, check_change, ids, needed_apps,
 };
 use mesita_registry::core::COMPLETES_SERVICES;
+use mesita_state::{AppEntry, AppVersion, Command, FIRST_START, GroupChanges, Plan, State, new_version};
 use serde_json::{Map, Value};
 
 use super::answer::{ChangeReply, Proposal, RequestContext, not_found};
@@ -484,8 +484,8 @@ pub(super) fn unreadable(context: RequestContext<'_>, id: &str) -> MarathonError
 #[cfg(test)]
 mod tests {
     use mesita_base::time::Now;
-    use mesita_definitions::{Instance, InstanceEnd};
     use mesita_registry::core::State as RegistryState;
+    use mesita_state::{Instance, InstanceEnd};
     use serde_json::json;
 
     use super::*;

@@ -3,7 +3,7 @@
 use mesita_api::interfaces::Origin;
 use mesita_api::marathon::{Event, MarathonError, Request};
 use mesita_base::time::Timestamp;
-use mesita_definitions::{Command, Deployment, Reply, State};
+use mesita_state::{Command, Deployment, Reply, State};
 use serde_json::{Value, json};
 
 use super::answer::refusal;
@@ -121,7 +121,7 @@ mod tests {
     use std::sync::Arc;
 
     use mesita_api::marathon::{Mode, PodRequest, SecretRequest};
-    use mesita_definitions::{Action, AppVersion, Plan};
+    use mesita_state::{Action, AppVersion, Plan};
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use mesita_api::marathon::{GroupEmbed, MarathonError};
 use mesita_base::time::Timestamp;
-use mesita_definitions::{AppVersion, GroupSnapshot};
 use mesita_messages::apps::{AppStatus, GroupStatus};
 use mesita_messages::pods::PodStatus;
+use mesita_state::{AppVersion, GroupSnapshot};
 
 use super::answer::{RequestContext, group_not_found, require_group};
 use super::pod_status;

@@ -4,10 +4,9 @@
 use std::collections::BTreeSet;
 
 use mesita_api::marathon::{App, Detail, MarathonError, Mode};
-use mesita_definitions::{
-    AppVersion, Command, Group, GroupDocument, State, UnknownKeys, ids, ids_below, is_in_group,
-};
+use mesita_definitions::{Group, GroupDocument, UnknownKeys, ids, ids_below, is_in_group};
 use mesita_messages::{Document, TypedResponse};
+use mesita_state::{AppVersion, Command, State};
 use serde_json::{Map, Value};
 
 use super::answer::{ChangeReply, Proposal, RequestContext, group_not_found, require_group};

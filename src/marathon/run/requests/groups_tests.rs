@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use mesita_api::marathon::{Embed, GroupEmbed, MarathonError, Mode, PodRequest};
 use mesita_base::time::{Now, Timestamp};
-use mesita_definitions::{Command, Failure, Plan, Reply, State};
 use mesita_registry::core::{Change, Command as RegistryCommand, State as RegistryState, VERSION};
+use mesita_state::{Command, Failure, Plan, Reply, State};
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Proposal, RequestContext};

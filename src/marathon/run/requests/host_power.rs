@@ -8,7 +8,8 @@ use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::host_power::{check_app, check_pod};
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::MarathonError;
-use mesita_definitions::{AppSpec, AppVersion, Command, ProjectAccess, ReservationChange, State, ids};
+use mesita_definitions::{AppSpec, ids};
+use mesita_state::{AppVersion, Command, ProjectAccess, ReservationChange, State};
 
 use super::answer::Answer;
 use crate::core::Input;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::marathon::{MarathonError, Mode};
-use mesita_definitions::{Command, ReservationChange, ids};
+use mesita_definitions::ids;
 use mesita_messages::{Document, TypedResponse};
+use mesita_state::{Command, ReservationChange};
 use serde_json::json;
 
 use super::answer::{Answer, Proposal, RequestContext, not_found};

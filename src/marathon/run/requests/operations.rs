@@ -2,9 +2,9 @@
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::OperationRequest;
-use mesita_definitions::Command;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::RECORDS_PROJECTS;
+use mesita_state::Command;
 
 use super::answer::{Answer, Proposal, RequestContext};
 

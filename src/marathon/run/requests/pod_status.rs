@@ -5,11 +5,12 @@ use mesita_api::resources::Scalar;
 use mesita_api::tasks::is_terminal;
 use mesita_api::v1::{CheckStatusInfo, TaskState};
 use mesita_base::time::Timestamp;
-use mesita_definitions::{AppEntry, AppVersion, Failure, Field, PodSpec, ids};
+use mesita_definitions::{Field, PodSpec, ids};
 use mesita_messages::pods::{
     Condition, ContainerExit, ContainerStatus, EndedContainer, EndpointStatus, InstanceResources,
     InstanceStatus, NetworkStatus, PodState, PodStatus, Termination,
 };
+use mesita_state::{AppEntry, AppVersion, Failure};
 
 use super::answer::RequestContext;
 use super::show::{self, stamp};

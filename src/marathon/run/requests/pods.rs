@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use mesita_api::marathon::{MarathonError, Pod, PodRequest, PodScaling};
-use mesita_definitions::{AppEntry, AppSpec, State};
+use mesita_definitions::AppSpec;
 use mesita_messages::{Definition, Document, TypedResponse};
 use mesita_registry::core::COMPLETES_SERVICES;
+use mesita_state::{AppEntry, State};
 use serde_json::{Map, Value};
 
 use super::answer::{Answer, ChangeReply, Proposal, RequestContext, not_found};

@@ -7,9 +7,10 @@ use mesita_api::jobs::JobRequest;
 use mesita_api::marathon::{MarathonError, PodRequest, Request, SecretRequest};
 use mesita_api::project_scope::ProjectOwnership as _;
 use mesita_api::projects::{ProjectChange, ProjectRequest};
-use mesita_definitions::{ProjectAccess, ids, project_group};
+use mesita_definitions::ids;
 use mesita_messages::apps::GroupStatus;
 use mesita_messages::{Definition, Document};
+use mesita_state::{ProjectAccess, project_group};
 
 /// A list in an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,7 +170,7 @@ fn hide_in_group(group: &mut GroupStatus, access: &ProjectAccess) {
 
 #[cfg(test)]
 mod tests {
-    use mesita_definitions::State;
+    use mesita_state::State;
 
     use super::*;
 

@@ -3,9 +3,10 @@
 use mesita_api::archives::pin_of;
 use mesita_api::marathon::{App, Done, MarathonError};
 use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
-use mesita_definitions::{AppSpec, Command, Plan, State};
+use mesita_definitions::AppSpec;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::RECORDS_PROJECTS;
+use mesita_state::{Command, Plan, State};
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Proposal, RequestContext};
@@ -31,7 +32,7 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
             let release = context.state.projects().release(&name, number).ok_or_else(|| {
                 MarathonError::NotFound(format!("the cluster does not know the release {number} of {name}"))
             })?;
-            Document::Release(Box::new(mesita_definitions::shown_release(release)))
+            Document::Release(Box::new(mesita_state::shown_release(release)))
         }
         ProjectRequest::Renew { name, one_off } => {
             let absent = || MarathonError::NotFound(format!("{name} has no one-off task {one_off}"));

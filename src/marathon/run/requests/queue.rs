@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use mesita_api::v1::value;
-use mesita_definitions::AppEntry;
 use mesita_messages::queue::{
     LaunchDelay, NamedValue, Offer, OffersSummary, QueueItem, QueuedService, Range, RefusedOffer, RejectCount,
 };
+use mesita_state::AppEntry;
 
 use super::answer::RequestContext;
 use super::show;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use mesita_api::marathon::{Embed, Explanation, MarathonError, Request, Selector, TaskOnAgent, TaskStatus};
 use mesita_api::v1::TaskState;
-use mesita_definitions::Deployment;
 use mesita_messages::apps::AppStatus;
 use mesita_messages::services::DetailedExplanation;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::Standing;
+use mesita_state::Deployment;
 
 use super::answer::{RequestContext, find_service, require_group};
 use super::{addresses, change, group_views, info, queue, show, summaries, volumes};

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use mesita_api::marathon::{Done, MarathonError, SecretRequest};
 use mesita_api::secrets::SECRETS_PATH;
-use mesita_definitions::{
-    AppSpec, AppVersion, Command, MAX_SECRETS, SealedSecret, SecretChange, needed_secrets,
-};
+use mesita_definitions::{AppSpec, needed_secrets};
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::COMPLETES_SERVICES;
+use mesita_state::{AppVersion, Command, MAX_SECRETS, SealedSecret, SecretChange};
 
 use super::answer::{Proposal, RequestContext};
 
@@ -104,8 +103,8 @@ fn users<'a>(context: RequestContext<'a>, name: &str) -> Vec<&'a str> {
 mod tests {
     use mesita_api::marathon::Mode;
     use mesita_base::time::{Now, Timestamp};
-    use mesita_definitions::State;
     use mesita_registry::core::{Change, Command as RegistryCommand, State as RegistryState};
+    use mesita_state::State;
     use serde_json::json;
 
     use super::super::change;

@@ -7,15 +7,14 @@ use mesita_api::marathon::{Embed, MarathonError, TaskAddress};
 use mesita_api::tasks::is_terminal;
 use mesita_api::v1::CheckStatusInfo;
 use mesita_base::time::Timestamp;
-use mesita_definitions::{
-    Action, AppEntry, AppVersion, Deployment, FIRST_START, Failure, Field, Instance, State,
-};
+use mesita_definitions::Field;
 use mesita_messages::Definition;
 use mesita_messages::apps::{AppCounts, AppStatus};
 use mesita_messages::deployments::{DeploymentId, DeploymentStatus, Step, StepAction};
 use mesita_messages::tasks::{
     CheckResult, HealthCheckResult, ReadinessCheckResult, ReadinessResponse, Task, TaskFailure, TaskVolume,
 };
+use mesita_state::{Action, AppEntry, AppVersion, Deployment, FIRST_START, Failure, Instance, State};
 use serde_json::{Value, json};
 
 use super::answer::RequestContext;

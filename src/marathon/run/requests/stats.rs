@@ -2,8 +2,8 @@
 
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
-use mesita_definitions::AppVersion;
 use mesita_messages::apps::{LifeTime, SelectionStats, Stats, StatsCounts, TaskStats};
+use mesita_state::AppVersion;
 
 use crate::core::TaskView;
 

@@ -6,9 +6,9 @@ use mesita_api::task_exit::was_stopped_in_engine;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_api::v1::TaskState;
 use mesita_base::address::host_port;
-use mesita_definitions::AppEntry;
-use mesita_definitions::jobs::failed_run;
 use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
+use mesita_state::AppEntry;
+use mesita_state::jobs::failed_run;
 
 use super::answer::RequestContext;
 use super::{read, show};

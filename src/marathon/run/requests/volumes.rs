@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use mesita_api::marathon::{Done, MarathonError};
-use mesita_definitions::{Command, LocalVolume, Reservation, ReservationChange};
 use mesita_messages::TypedResponse;
 use mesita_messages::volumes::VolumeStatus;
+use mesita_state::{Command, LocalVolume, Reservation, ReservationChange};
 
 use super::answer::{Proposal, RequestContext};
 

@@ -114,7 +114,7 @@ impl State {
             tokens: snapshot.tokens.into_iter().map(token_from_wire).collect(),
             joined: snapshot.joined.into(),
         };
-        let service = mesita_definitions::State::decode(&snapshot.service.unwrap_or_default())?;
+        let service = mesita_state::State::decode(&snapshot.service.unwrap_or_default())?;
         Ok(Self {
             cluster_id: snapshot.cluster_id.unwrap_or_default(),
             version: snapshot.command_version,

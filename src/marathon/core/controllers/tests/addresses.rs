@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mesita_api::v1::TaskState::{TaskKilled, TaskRunning};
-use mesita_definitions::Command;
+use mesita_state::Command;
 use serde_json::json;
 
 use super::copies::{Disks, backup};

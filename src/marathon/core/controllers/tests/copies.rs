@@ -13,7 +13,7 @@ use mesita_api::v1::TaskState::TaskUnreachable;
 use mesita_api::v1::scheduler::call;
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_controllers::{await_reports_after_restore, loss_advice, old_copies, spared_volumes};
-use mesita_definitions::Command;
+use mesita_state::Command;
 use serde_json::{Value, json};
 
 use super::operations::{DONE, cluster, move_to, store};

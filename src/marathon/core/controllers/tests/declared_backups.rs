@@ -3,7 +3,7 @@
 use mesita_api::backup_policy::{BACKUPS, RECIPIENTS_SECRET};
 use mesita_api::transfers::{OperationRequest, TransferRequest};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError};
-use mesita_definitions::{Command, SealedSecret, SecretChange};
+use mesita_state::{Command, SealedSecret, SecretChange};
 use serde_json::{Value, json};
 
 use super::backups::OFTEN;

@@ -5,7 +5,7 @@ use mesita_api::projects::{Leftovers, ProjectChange, Removal, ServiceDefinition}
 use mesita_api::transfers::{Progress, TransferRequest};
 use mesita_api::volume_orders::{OrderState, Step, TransferError};
 use mesita_controllers::answer_begin;
-use mesita_definitions::Command;
+use mesita_state::Command;
 use serde_json::{Value, json};
 
 use super::copies::{Disks, backup, mounting, restore};

@@ -3,8 +3,8 @@
 use mesita_api::jobs::{Outcome, Run, SCHEDULE};
 use mesita_api::marathon::MarathonError;
 use mesita_api::v1::TaskState;
-use mesita_definitions::jobs::MAX_ENDED_RUNS;
-use mesita_definitions::{Command, Reply};
+use mesita_state::jobs::MAX_ENDED_RUNS;
+use mesita_state::{Command, Reply};
 use serde_json::{Value, json};
 
 use crate::core::script_tests::{Script, app, seconds};

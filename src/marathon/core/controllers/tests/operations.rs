@@ -7,7 +7,7 @@ use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, Tran
 use mesita_api::v1::TaskState::{TaskRunning, TaskUnreachable};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
 use mesita_controllers::{all_backups, old_copies};
-use mesita_definitions::Command;
+use mesita_state::Command;
 use serde_json::{Value, json};
 
 use crate::core::departures_tests::{Nodes, database};

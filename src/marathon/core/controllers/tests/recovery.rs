@@ -4,7 +4,7 @@ use mesita_api::backup_policy::{BACKUPS, DEFAULT_S3_SECRET};
 use mesita_api::cluster_backups::{ClusterBackup, ClusterSchedule, RECORD_KEY, RecoveryPlan};
 use mesita_api::jobs::Time;
 use mesita_api::transfers::OperationRequest;
-use mesita_definitions::{Command, SealedSecret, SecretChange};
+use mesita_state::{Command, SealedSecret, SecretChange};
 use serde_json::{Value, json};
 
 use super::backups::OFTEN;

@@ -10,7 +10,7 @@ use mesita_api::projects::{
 use mesita_api::v1::TaskState;
 use mesita_api::v1::scheduler::call;
 use mesita_controllers::project_status;
-use mesita_definitions::{Command, shown_release};
+use mesita_state::{Command, shown_release};
 use serde_json::{Value, json};
 
 use crate::core::script_tests::{Script, app, seconds};

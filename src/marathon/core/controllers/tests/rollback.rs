@@ -9,7 +9,7 @@ use mesita_api::projects::{
 };
 use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::v1::TaskState;
-use mesita_definitions::{Reply, shown_release};
+use mesita_state::{Reply, shown_release};
 use serde_json::json;
 
 use super::releases::service;

@@ -2,7 +2,7 @@
 
 use mesita_api::transfers::OperationRequest;
 use mesita_api::volume_orders::Step;
-use mesita_definitions::{Command, OperationRecord, OperationsUpdate};
+use mesita_state::{Command, OperationRecord, OperationsUpdate};
 use serde_json::json;
 
 use super::copies::{Disks, backup, choose, mounting, restore};

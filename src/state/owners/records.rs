@@ -7,8 +7,9 @@ use mesita_api::resources::roles;
 use mesita_api::service::Ownership;
 use mesita_api::task_labels::PROJECT;
 use mesita_base::shared_map::SharedMap;
+use mesita_definitions::{AppSpec, ids, needed_secrets};
 
-use crate::{AppSpec, State, ids, needed_secrets};
+use crate::State;
 
 /// The owner of what belongs to no project.
 pub(super) const ADMINS: &str = "";

@@ -9,9 +9,9 @@ use mesita_api::archives::{ArchiveId, archives_in, pin_of, pins_in};
 use mesita_api::docker::with_tag;
 use mesita_api::service as wire;
 use mesita_base::time::Timestamp;
+use mesita_definitions::AppSpec;
 pub use wire::Image as StoredImage;
 
-use super::AppSpec;
 use super::replicated::{AppEntry, State};
 
 /// Number of images that the registry names. Every master has all names in memory, and each snapshot contains them.

@@ -4,10 +4,11 @@ use std::sync::OnceLock;
 
 use mesita_api::ApiError;
 use mesita_api::project_scope::{ProjectOwnership, ProjectScope};
+use mesita_definitions::AppSpec;
+use mesita_definitions::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 
 use super::records::{Kind, Owners, owner_of, routes_of, stored, used_by};
-use crate::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
-use crate::{AppSpec, State, project_group};
+use crate::{State, project_group};
 
 /// The things of one project in a state: those that it owns, and the free names that it may take.
 #[derive(Debug)]

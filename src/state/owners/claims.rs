@@ -5,10 +5,11 @@ use std::cmp::Reverse;
 use mesita_api::backup_policy::{BackupPolicy, DEFAULT_S3_SECRET};
 use mesita_api::marathon::MarathonError;
 use mesita_api::task_labels::PROJECT;
+use mesita_definitions::AppSpec;
 use serde_json::Value;
 
 use super::records::{ADMINS, Kind, Owners, owner_of, stored, top_group, used_by};
-use crate::{AppSpec, Command, SecretChange, State, project_group};
+use crate::{Command, SecretChange, State, project_group};
 
 /// Number of records of a project above which only an admin adds more. Every master has them in memory.
 pub(super) const MAX_RECORDS: usize = 10_000;

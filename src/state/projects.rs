@@ -10,9 +10,8 @@ use mesita_api::service::Instance;
 pub use mesita_api::service::{EndRelease, NewRelease, Project as ProjectRecord, Release as ReleaseRecord};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
+use mesita_definitions::ids;
 use serde::{Deserialize, Serialize};
-
-use crate::ids;
 
 /// Number of releases with a verdict that a project keeps. Clients read a verdict right after it is reached.
 const MAX_ENDED_RELEASES: usize = 50;

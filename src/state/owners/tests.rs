@@ -2,14 +2,15 @@ use mesita_api::project_scope::ProjectOwnership as _;
 use mesita_api::task_labels::PROJECT;
 use mesita_api::transfers::{BackupStore, Bucket};
 use mesita_base::time::Timestamp;
+use mesita_definitions::AppSpec;
 use serde_json::{Value, json};
 
 use super::claims::MAX_RECORDS;
 use super::records::Kind;
 use super::*;
 use crate::{
-    AppSpec, AppVersion, Command, Instance, NewRelease, OperationRecord, OperationsUpdate, Plan,
-    ReleaseRecord, Reply, SealedSecret, SecretChange, State, project_group,
+    AppVersion, Command, Instance, NewRelease, OperationRecord, OperationsUpdate, Plan, ReleaseRecord, Reply,
+    SealedSecret, SecretChange, State, project_group,
 };
 
 /// A service that uses things such as `volume shop_data`.
@@ -126,7 +127,7 @@ fn a_name_that_fits_two_projects_stays_with_the_first_also_after_its_removal() {
 
 #[test]
 fn only_an_admin_takes_routes_from_another_project() {
-    use crate::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
+    use mesita_definitions::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
     let labelled = |name: &str, value: &str| {
         let mut web = app("shop", "web", &["host shop.example"]);
         web["labels"][name] = json!(value);

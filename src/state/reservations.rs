@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use mesita_api::service as wire;
 use mesita_base::shared_map::SharedMap;
+use mesita_definitions::ids;
 pub use wire::{LocalVolume, LocalVolumes, Reservation};
-
-use super::ids;
 
 /// A change of the reservations. Only masters that know version 10 of the registry's commands understand it.
 #[derive(Clone, Debug, PartialEq, Eq)]

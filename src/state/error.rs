@@ -1,0 +1,15 @@
+//! The error of stored bytes that cannot be read.
+
+/// Why stored bytes are neither a command nor a state of the service framework.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The bytes are not the protobuf message.
+    #[error(transparent)]
+    Malformed(#[from] prost::DecodeError),
+    /// Only a later version of mesita knows the command.
+    #[error("a service command of a later version")]
+    LaterVersion,
+    /// A part of the message is missing or not valid.
+    #[error("{0}")]
+    Content(String),
+}

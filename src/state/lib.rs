@@ -1,0 +1,34 @@
+//! The replicated [`State`] of the service framework, and each [`Command`] that changes it.
+//!
+//! The state holds the versions of apps, their instances and deployments, and the records of projects, jobs, operations,
+//! images, secrets and owners. `mesita_registry` replicates it, and `mesita_definitions` says which apps are valid.
+
+mod command_encoding;
+mod error;
+mod groups;
+mod images;
+pub mod jobs;
+mod operations;
+mod owners;
+mod projects;
+mod replicated;
+mod reservations;
+mod secrets;
+
+pub use error::DecodeError;
+pub use groups::{GroupChanges, GroupRecords, GroupSnapshot, ReplacedGroup};
+pub use images::{ImageChange, Images, ImagesInUse, MAX_IMAGES, StoredImage};
+pub use operations::{OperationRecord, Operations, OperationsUpdate};
+pub use owners::{ProjectAccess, with_owners};
+pub use projects::{
+    EndRelease, NewRelease, Operation, ProjectRecord, Projects, ReleaseOrder, ReleaseRecord, project_group,
+    shown_release,
+};
+pub use replicated::{
+    Action, AppEntry, AppVersion, Attribute, Command, Deployment, FIRST_START, Failure, Instance,
+    InstanceEnd, Plan, Reply, State, VolumeLocation, new_version,
+};
+pub use reservations::{
+    LocalVolume, LocalVolumes, Reservation, ReservationChange, Reservations, new_local_volumes,
+};
+pub use secrets::{MAX_SECRETS, SealedSecret, SecretChange, Secrets};
