@@ -18,6 +18,17 @@ fn packages(arguments: &[&str]) -> BTreeSet<String> {
 }
 
 #[test]
+fn a_client_is_built_without_the_node() {
+    let needs_node = |name| {
+        let needed = packages(&["--edges=no-dev", "-p", name]);
+        needed.iter().any(|package| package.starts_with("mesita-node "))
+    };
+    assert!(!needs_node("mesita-client"));
+    assert!(!needs_node("mesita-images"));
+    assert!(needs_node("mesita-cli"));
+}
+
+#[test]
 fn all_commands_give_a_package_the_same_features() {
     let of_all_tests = packages(&[]);
     let members = packages(&["--depth=0"]);

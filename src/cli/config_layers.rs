@@ -16,6 +16,7 @@ use std::{env, fs, io};
 use mesita_base::text;
 use mesita_client::{ClientError, Result};
 use mesita_node::settings::{self, KEYS, Layer, Layers, Value};
+use mesita_project::settings_error::settings_error;
 
 use crate::args::{Cli, Command};
 use crate::commands::config::ConfigCommand;
@@ -51,7 +52,7 @@ pub(crate) fn add_environment(layers: &mut Layers) -> Result<()> {
             return Err(ClientError::usage(format!("the variable {} is not valid UTF-8", key.variable)));
         }
     }
-    Ok(layers.add_environment(|name| env::var(name).ok())?)
+    layers.add_environment(|name| env::var(name).ok()).map_err(settings_error)
 }
 
 /// Adds the values from the configuration files that the command reads.
@@ -84,7 +85,7 @@ pub(crate) fn add_files(cli: &Cli, layers: &mut Layers) -> Result<()> {
 }
 
 fn add(layers: &mut Layers, layer: Layer, path: &Path, text: &str) -> Result<()> {
-    Ok(layers.add_file(layer, &path.display().to_string(), text)?)
+    layers.add_file(layer, &path.display().to_string(), text).map_err(settings_error)
 }
 
 /// The paths of possible configuration files, in the order of their priority. Later files override earlier ones.

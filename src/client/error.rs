@@ -2,7 +2,6 @@
 
 use mesita_api::ApiError;
 use mesita_base::text::without_passwords;
-use mesita_node::settings::Problem;
 
 use crate::{Exit, older_clusters};
 
@@ -108,15 +107,6 @@ impl From<ApiError> for ClientError {
                 .hint("start one with `mesita up -d` or `mesita dev`, or name one with --addr HOST:PORT"),
             ApiError::NotImplemented(_) => Self::unsupported(Exit::Error, message),
             ApiError::Invalid(_) | ApiError::Conflict(_) | ApiError::Internal(_) => Self::new(message),
-        }
-    }
-}
-impl From<Problem> for ClientError {
-    fn from(problem: Problem) -> Self {
-        let error = Self::with(Exit::Usage, problem.to_string());
-        match problem.hint() {
-            Some(hint) => error.hint(hint),
-            None => error,
         }
     }
 }

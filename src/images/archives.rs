@@ -18,7 +18,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
 use mesita_client::{ClientError, Exit, ProgressDisplay, Result};
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
-use mesita_node::archive_store::identify;
+use mesita_transport::identify_archive;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -274,7 +274,7 @@ pub fn no_image(image: &str) -> ClientError {
 /// # Errors
 /// The file cannot be read, or is empty.
 pub fn archive_of(file: &mut File) -> Result<ArchiveId> {
-    let identified = file.rewind().and_then(|()| identify(file));
+    let identified = file.rewind().and_then(|()| identify_archive(file));
     let archive = identified.map_err(|error| no_copy(&error))?;
     archive.ok_or_else(|| ClientError::new("there is nothing to send: the archive is empty"))
 }

@@ -24,6 +24,7 @@ use crate::local::spawn::WhenUnused;
 use crate::local::stop::Shutdown;
 use crate::local::{held_ports, spawn, stop};
 use crate::rollout::Rollout;
+use crate::settings_error::settings_error;
 use crate::sources::{ComposeServices, Definitions};
 use crate::start::{self, Destination, Start};
 use crate::workload::Workload;
@@ -215,7 +216,7 @@ impl BackgroundCluster {
             reporter.warning(&project.takeover_warning(&earlier.project));
         }
         let plan = DeploymentPlan::new(definitions, None, reporter).await?;
-        let _held = held_ports::hold(&plan.apps, &settings::node_config(settings)?);
+        let _held = held_ports::hold(&plan.apps, &settings::node_config(settings).map_err(settings_error)?);
         let process = spawn::start_cluster(&state, WhenUnused::KeepRunning, timeout).await?;
         let target = process.target().with_token(options.token()?).with_project(&project);
         Ok((Self { services: MarathonClient::new(&target)?, process, state }, plan))

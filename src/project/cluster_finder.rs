@@ -25,6 +25,7 @@ use crate::local::held_ports;
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::ProjectState;
 use crate::local::spawn::{WhenUnused, start_cluster};
+use crate::settings_error::settings_error;
 use crate::workload::Workload;
 use crate::{leftovers, owners, start};
 
@@ -118,7 +119,7 @@ impl ClusterFinder<'_> {
             Box::pin(leftovers::clean_up_before_start(self.project, self.reporter)).await?;
         }
         let state = ProjectState::of(self.project.clone())?;
-        let held = held_ports::hold(apps, &settings::node_config(self.settings)?);
+        let held = held_ports::hold(apps, &settings::node_config(self.settings).map_err(settings_error)?);
         let started = start_cluster(&state, WhenUnused::End, WAIT_TIMEOUT).await;
         drop(held);
         match started {

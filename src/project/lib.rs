@@ -33,6 +33,7 @@ pub mod release;
 pub mod rollout;
 pub mod run;
 pub mod selection;
+pub mod settings_error;
 pub mod shipment;
 pub mod sources;
 pub mod start;

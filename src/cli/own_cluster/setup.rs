@@ -9,6 +9,7 @@ use mesita_client::local::folder;
 use mesita_node::settings::Settings;
 use mesita_node::{Node, settings};
 use mesita_project::local::spawn::own_program;
+use mesita_project::settings_error::settings_error;
 
 use crate::interaction::signals::Interrupt;
 use crate::own_log;
@@ -40,7 +41,7 @@ pub(crate) async fn wait_for_agents(node: &Node, interrupt: &mut Interrupt) -> b
 
 /// Turns settings into a node configuration, and adds the path of this program and its run ID.
 pub(crate) fn resolve(settings: &Settings) -> Result<NodeConfig> {
-    let mut config = settings::node_config(settings)?;
+    let mut config = settings::node_config(settings).map_err(settings_error)?;
     if let Some(source) =
         settings.source(&settings::INSECURE).filter(|_| settings.switch(&settings::INSECURE))
     {

@@ -1,11 +1,12 @@
 //! Chooses the running instances that `exec`, `cp` and `top` work on, and finds the way into them.
 
+use std::error::Error;
 use std::net::IpAddr;
 
-use mesita_agent::containerizer::{ExecError, RunningTask, TaskLocation};
+use mesita_agent::containerizer::{ExecError, RunningTask, TaskLocation, TaskProcesses};
 use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::v1::{self, master};
-use mesita_node::find_task;
+use mesita_docker::containerizer::TaskContainer;
 use mesita_os::host;
 
 use super::client::MarathonClient;
@@ -89,7 +90,7 @@ pub async fn enter_task(
 ) -> Result<Box<dyn RunningTask>> {
     // The user of an encrypted address may have no engine, or one that takes long to answer.
     if !target.is_encrypted() {
-        match find_task(location).await {
+        match local_task(location).await {
             Ok(Some(task)) => return Ok(task),
             Ok(None) => {}
             Err(problem) => tracing::debug!(%problem, "the node of the task is asked instead"),
@@ -98,6 +99,18 @@ pub async fn enter_task(
     let (agent, framework) = (agent_id.to_owned(), framework_id.to_owned());
     let task = SessionTask { agent, framework, task: location.task_id.clone() };
     Ok(Box::new(remote_task(target, &task, location.is_docker)?))
+}
+
+/// Finds a task on this machine. `None` if it is not here, or if this user may not see it.
+async fn local_task(
+    location: &TaskLocation,
+) -> Result<Option<Box<dyn RunningTask>>, Box<dyn Error + Send + Sync>> {
+    if location.is_docker {
+        let container = TaskContainer::find(location).await?;
+        return Ok(container.map(|task| Box::new(task) as _));
+    }
+    let processes = TaskProcesses::find(location)?;
+    Ok(processes.map(|task| Box::new(task) as _))
 }
 
 /// The machine of an instance. The agent of a cluster on a single machine says 127.0.0.1.

@@ -19,7 +19,6 @@ use mesita_os::disk;
 use mesita_os::files::{private_directory, private_options, remove, sync_directory};
 use mesita_transport::limits::ARCHIVE_PART_BYTES;
 use mesita_transport::{ArchiveParts, PeerRefusal};
-use ring::digest::{Context, SHA256};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 
@@ -27,8 +26,6 @@ use tokio::sync::mpsc;
 const PARTIAL: &str = ".part";
 /// Free space on the disk that archives leave for the registry and for tasks.
 const MIN_FREE_BYTES: u64 = 256 << 20;
-/// Bytes that are read at once to compute a digest.
-const DIGEST_BUFFER_BYTES: usize = 256 << 10;
 /// Parts of an archive that wait until another node has read them.
 const WAITING_PARTS: usize = 4;
 
@@ -325,19 +322,7 @@ impl Directory {
 /// # Errors
 /// The file cannot be read.
 pub fn identify(file: &mut impl Read) -> io::Result<Option<ArchiveId>> {
-    let (mut context, mut size_bytes) = (Context::new(&SHA256), 0);
-    let mut buffer = vec![0; DIGEST_BUFFER_BYTES];
-    loop {
-        let length = file.read(&mut buffer)?;
-        if length == 0 {
-            break;
-        }
-        context.update(&buffer[..length]);
-        size_bytes += u64::try_from(length).map_err(io::Error::other)?;
-    }
-    let mut digest = [0; 32];
-    digest.copy_from_slice(context.finish().as_ref());
-    Ok((size_bytes > 0).then_some(ArchiveId { digest, size_bytes }))
+    mesita_transport::identify_archive(file)
 }
 
 #[cfg(test)]
