@@ -148,7 +148,9 @@ impl Observation {
         let diverged = record.diverged_copies().next();
         let diverged = diverged.map(|copy| format!("the one on {} has diverged", copy.machine.name));
         if let Some(problem) = record.conflict(name).or(diverged) {
-            self.add(Kind::Copy, name, &format!("{problem}; see `mesita volume copies {name}`"));
+            let choice = format!("see `mesita volume copies {name}`");
+            let advice = record.restore_advice().unwrap_or(&choice);
+            self.add(Kind::Copy, name, &format!("{problem}; {advice}"));
         }
         // These warnings are about backups that were written, such as one whose verification has failed.
         for warning in record.doubts(name) {

@@ -18,6 +18,8 @@ pub const FIRST_SCHEDULE: u32 = 1;
 const FIRST_SCHEDULE_KEYS: [&str; 4] = ["schedule", "doneUntil", "failure", "declared"];
 /// A backup is reported if it has less than half the size of the one before, and that had at least so many bytes.
 const MIN_COMPARED_BYTES: u64 = 64 * 1024;
+/// Each open drop in size keeps two backups. Of more drops, the oldest and the newest count, half of this number each.
+const MAX_SIZE_DROPS: usize = 10;
 
 /// The copies, backups and schedules of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +71,16 @@ pub struct Declaration {
     pub policy: BackupPolicy,
     /// The schedule waits for the key, the login or the node that its `failure` names.
     pub is_blocked: bool,
+}
+
+/// Two backups between which a volume may have lost its data.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct SizeDrop<'a> {
+    /// The last large backup.
+    pub before: &'a Backup,
+    /// The last backup that was compared with it, and has less than half of its size.
+    pub after: &'a Backup,
 }
 
 impl Backup {
@@ -193,22 +205,63 @@ impl VolumeRecord {
         } else if self.has(CopyState::Outdated) {
             Some(format!("the copy of the volume {name} on {machine} is outdated"))
         } else {
-            let rival = self.copies.iter().find(|copy| copy.state == CopyState::Competing)?;
-            Some(format!("{} has a copy of the volume {name} that may be the newest", rival.machine.name))
+            let competing = self.copies.iter().find(|copy| copy.state == CopyState::Competing)?;
+            Some(format!("{} has a copy of the volume {name} that may be the newest", competing.machine.name))
         }
     }
 
-    /// The last backup, if it is so much smaller than earlier ones that data may be lost.
+    /// The command that ends a [`Self::conflict`], if no copy is left to choose and the volume has a backup.
     #[must_use]
-    pub fn shrunk_backup(&self) -> Option<&Backup> {
-        self.backups.iter().rfind(|one| !one.is_of_old_copy).filter(|last| last.has_shrunk())
+    pub fn restore_advice(&self) -> Option<&'static str> {
+        let has_backup = self.backups.iter().any(|one| !one.is_of_old_copy && !one.is_of_earlier_volume);
+        if self.has(CopyState::Missing) && self.copies.is_empty() && has_backup {
+            return Some("`mesita volume restore --lost` starts from a backup");
+        }
+        None
     }
 
-    /// The backup with which that one is compared.
+    /// The drops in size about which the operator has not decided, the oldest first. Later backups end none of them, because
+    /// a volume that has lost its data fills up with other data.
     #[must_use]
-    pub fn backup_before_drop(&self) -> Option<&Backup> {
-        let size = self.shrunk_backup()?.previous_bytes?;
-        self.backups.iter().rfind(|one| !one.is_of_old_copy && one.bytes == size)
+    pub fn size_drops(&self) -> Vec<SizeDrop<'_>> {
+        let of_current: Vec<&Backup> = self.backups.iter().filter(|one| !one.is_of_old_copy).collect();
+        let mut drops: Vec<SizeDrop<'_>> = Vec::new();
+        for (index, &after) in of_current.iter().enumerate().filter(|(_, one)| one.has_shrunk()) {
+            let earlier = of_current[..index].iter().rfind(|one| Some(one.bytes) == after.previous_bytes);
+            let Some(&before) = earlier else { continue };
+            drops.retain(|known| known.before.number != before.number);
+            drops.push(SizeDrop { before, after });
+        }
+        if drops.len() > MAX_SIZE_DROPS {
+            drops.drain(MAX_SIZE_DROPS / 2..drops.len() - MAX_SIZE_DROPS / 2);
+        }
+        drops
+    }
+
+    fn size_warnings(&self, name: &str) -> Vec<String> {
+        let warning = |small: &Backup| {
+            let percent = small.bytes.saturating_mul(100) / small.previous_bytes.unwrap_or(1);
+            format!(
+                "the backup {} of {name} has only {percent} % of the size of an earlier one; check that no data is lost",
+                small.number
+            )
+        };
+        let mut warnings = Vec::new();
+        for SizeDrop { before, after } in self.size_drops() {
+            warnings.push(format!(
+                "{0}. The backup {1} stays until `mesita volume backups --rm {1}`, which ends this warning",
+                warning(after),
+                before.number
+            ));
+        }
+        // Version 0.2.0 let the large backup expire.
+        if warnings.is_empty()
+            && let Some(last) = self.backups.iter().rfind(|one| !one.is_of_old_copy)
+            && last.has_shrunk()
+        {
+            warnings.push(warning(last));
+        }
+        warnings
     }
 
     /// Why the last backups of the volume `name` may be of no use although they were written, each as a sentence.
@@ -223,26 +276,15 @@ impl VolumeRecord {
                 one.verification_failure.as_ref()?
             ))
         });
-        let shrunk = self.shrunk_backup().map(|last| {
-            let percent = last.bytes.saturating_mul(100) / last.previous_bytes.unwrap_or(1);
-            let remedy = self.backup_before_drop().map_or_else(String::new, |full| {
-                format!(". The backup {0} stays until `mesita volume backups --rm {0}`, which ends this warning", full.number)
-            });
-            format!(
-                "the backup {} of {name} has only {percent} % of the size of an earlier one; check that no data is lost{remedy}",
-                last.number
-            )
-        });
-        unproved.into_iter().chain(shrunk).collect()
+        unproved.into_iter().chain(self.size_warnings(name)).collect()
     }
 
     /// What the operator should act on, each as a sentence. Without `now`, they have no ages and so do not change.
     #[must_use]
     pub fn warnings(&self, name: &str, now: Option<Timestamp>) -> Vec<String> {
         let conflict = self.conflict(name).map(|conflict| {
-            format!(
-                "{conflict}, so its services do not start; `mesita volume copies {name}` lists the copies"
-            )
+            let choice = format!("`mesita volume copies {name}` lists the copies");
+            format!("{conflict}, so its services do not start; {}", self.restore_advice().unwrap_or(&choice))
         });
         let diverged = self.diverged_copies().map(|copy| {
             let (node, id) = (&copy.machine.name, copy.label());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Backup, BackupFile, BackupStore, Phase, Purpose, Transfer};
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
-use mesita_api::volume_record::FIRST_SCHEDULE;
+use mesita_api::volume_record::{FIRST_SCHEDULE, VolumeRecord};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_messages::operations::OperationAnswer;
 
@@ -193,18 +193,16 @@ pub(super) fn note_backup(
     };
     // Later backups may have passed a slow upload.
     let position = record.backups.partition_point(|other| other.number < transfer.number);
-    // A backup that is much smaller than the one before causes a warning. A second small one must not end that warning.
-    let previous_bytes = match record.backups[..position].iter().rfind(is_comparable) {
-        Some(previous) if previous.has_shrunk() => previous.previous_bytes,
-        previous => previous.map(|backup| backup.bytes),
-    };
+    let bytes = transfer.bytes.unwrap_or(0);
+    let previous = record.backups[..position].iter().rfind(is_comparable);
+    let previous_bytes = previous.map(|previous| compared_size(record, previous, bytes));
     record.backups.insert(
         position,
         Backup {
             number: transfer.number,
             time: transfer.released.unwrap_or(transfer.started),
             volumes: transfer.names(),
-            bytes: transfer.bytes.unwrap_or(0),
+            bytes,
             file: file.clone(),
             is_scheduled: *is_scheduled,
             schedule: *schedule,
@@ -225,6 +223,17 @@ pub(super) fn note_backup(
         if !is_in_saved_state && !is_being_read(view, &backup) {
             delete_backup(view, backup, draft, now);
         }
+    }
+}
+
+/// The size with which a new backup of `bytes` is compared. That is the size of the `previous` one, unless the new one only
+/// continues a drop.
+fn compared_size(record: &VolumeRecord, previous: &Backup, bytes: u64) -> u64 {
+    let is_new_drop = Backup { bytes, previous_bytes: Some(previous.bytes), ..previous.clone() }.has_shrunk();
+    let open_drop = record.size_drops().into_iter().find(|drop| drop.after.number == previous.number);
+    match open_drop {
+        Some(drop) if !is_new_drop => drop.before.bytes,
+        _ => previous.bytes,
     }
 }
 
@@ -272,10 +281,11 @@ pub(super) fn remove_backup(
     }
     let record = draft.volume(view.records(), owning_volume(backup));
     // By removing the last large backup, the operator accepts that the later ones are much smaller.
-    if record.backup_before_drop().is_some_and(|full| full.number == number) {
-        let later = record.backups.iter_mut().filter(|one| one.number > number);
-        for one in later {
-            one.previous_bytes = None;
+    if record.size_drops().iter().any(|drop| drop.before.number == number) {
+        for later in record.backups.iter_mut().filter(|one| one.number > number) {
+            if later.previous_bytes == Some(backup.bytes) {
+                later.previous_bytes = None;
+            }
         }
     }
     delete_backup(view, backup.clone(), &mut draft, now);

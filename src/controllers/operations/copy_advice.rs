@@ -11,7 +11,7 @@ use super::backups::last_backup;
 use super::contention::transfer_of;
 use super::copies::{is_copy_reachable, is_on_disk, location_of, old_copies};
 use super::holds::{copy_problem, snapshot_wait};
-use super::recovery_plan::{is_volume_lost, replica_advice};
+use super::recovery_plan::{is_volume_lost, recovery_backup, replica_advice};
 use super::volume_kind::{HasVolumeKind, VolumeKind};
 use crate::replicas::replicas_of;
 use crate::{ClusterView, VolumesView};
@@ -105,7 +105,7 @@ pub fn recovery_advice(view: &dyn ClusterView, name: &str) -> Option<String> {
     if !is_gone || has_choice || !is_volume_lost(view, name) {
         return None;
     }
-    let backup = last_backup(view, name).filter(|backup| !backup.is_of_earlier_volume)?;
+    let backup = recovery_backup(view, name)?;
     Some(format!("`mesita volume restore --lost` starts from the backup of {}", backup.time.0))
 }
 

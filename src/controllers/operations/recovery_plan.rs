@@ -135,13 +135,7 @@ fn choose_backups<'a>(
             plan.problems.push(
             format!("a node has a copy of {name} that may be newer than its backups; see `mesita volume copies {name}`"));
         }
-        let is_usable = |backup: &&Backup| {
-            !backup.is_of_old_copy
-                && !backup.is_of_earlier_volume
-                && backup.volumes.contains(name)
-                && usable_store(view, &backup.file.store).is_ok()
-        };
-        match all_backups(view).into_iter().rfind(is_usable) {
+        match recovery_backup(view, name) {
             Some(backup) => chosen.push((vec![name.clone()], backup)),
             None => plan.warnings.push(format!(
                 "{name} has no backup that is current and within reach, so its services wait: {}",
@@ -158,6 +152,16 @@ fn choose_backups<'a>(
         return vec![(names, first)];
     }
     chosen
+}
+
+/// The backup from which a lost volume returns: its last one in a store that is within reach.
+pub(super) fn recovery_backup<'a>(view: &'a dyn ClusterView, name: &str) -> Option<&'a Backup> {
+    all_backups(view).into_iter().rfind(|backup| {
+        !backup.is_of_old_copy
+            && !backup.is_of_earlier_volume
+            && backup.volumes.iter().any(|volume| volume == name)
+            && usable_store(view, &backup.file.store).is_ok()
+    })
 }
 
 /// A machine on which the services of a group can run. If they still have a volume somewhere, it is that one.

@@ -17,10 +17,11 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
 use mesita_messages::operations::ScheduleStatus;
 
+use super::backup_plan::{BackupMethod, plan_backup};
 use super::contention::{check_record, idle_group};
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use super::transfer_plan::{BackupMethod, begin_transfer, checked_store, plan_backup, refused};
+use super::transfer_plan::{begin_transfer, checked_store, refused};
 use super::volume_groups::{Grouping, group_problem, volume_group};
 use crate::replicas::{is_primary, is_up, replica_volumes};
 use crate::{ClusterView, VolumesView};
@@ -57,8 +58,12 @@ pub(super) fn expired_backups<'a>(record: &'a VolumeRecord, schedule: &Schedule)
         own.clone().find(|backup| backup.verified.is_some() && backup.verification_failure.is_none());
     let mut kept = BTreeSet::from_iter(proved.map(|backup| backup.number));
     // Nor must those of a volume that has lost its data. Each store keeps its own last full one.
-    if let Some(full) = record.backup_before_drop() {
-        kept.extend(own.clone().find(|backup| backup.number <= full.number).map(|backup| backup.number));
+    for drop in record.size_drops() {
+        if let Some(full) = own.clone().find(|backup| backup.number <= drop.before.number) {
+            kept.insert(full.number);
+        }
+        // Only the small backup records the drop.
+        kept.insert(drop.after.number);
     }
     for volume in own.clone().flat_map(|backup| &backup.volumes).collect::<BTreeSet<_>>() {
         let with_volume = own.clone().filter(|backup| backup.volumes.contains(volume));

@@ -4,31 +4,28 @@
 //! copy. [`plan_transfer`] makes the record, and [`begin_transfer`] the update that stores it. A *store* keeps the archives
 //! of backups: an S3 bucket, or a directory on a node. `typed` is a name as the user has written it.
 
-use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
 use mesita_api::copies::CopyState;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{
-    Backup, BackupFile, BackupStore, DUMP_SUFFIX, DumpCommands, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS,
-    Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer, TransferRequest, is_file_name,
-    other_volume_problem, own_volume,
+    Backup, BackupFile, BackupStore, Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer, TransferRequest,
+    is_file_name, other_volume_problem, own_volume,
 };
-use mesita_api::volume_record::Schedule;
 use mesita_base::time::{Timestamp, rough_duration};
 
+use super::backup_plan::{BackupMethod, plan_backup_by_hand};
 use super::backups::{all_backups, find_backup};
-use super::contention::{check_no_slow_upload, idle_group, replaceable_group};
+use super::contention::{idle_group, replaceable_group};
 use super::copies::is_released_on;
 use super::copy_advice::loss_advice;
-use super::copy_plan::{old_copy_group, plan_choice, plan_removal};
-use super::declared_backups::backup_obstacle;
+use super::copy_plan::{plan_choice, plan_removal};
 use super::holds::{copy_problem, snapshot_wait};
 use super::machines::{agent_named, machine_loads};
 use super::records::RecordsDraft;
 use super::replica_restores::peer_warning;
 use super::reservations::reservation_of;
 use super::transfer_updates::keep_current_copies;
-use super::verification::{check_containers, plan_verification};
+use super::verification::plan_verification;
 use super::volume_groups::{
     Grouping, VolumeGroup, host_path_problem, is_abandoned_volume, narrow_group, other_volumes, place_group,
     place_group_among,
@@ -38,26 +35,6 @@ use crate::{AgentAvailability, ClusterView, KnownAgent, PlacementView, VolumesVi
 
 /// Number of ended transfers whose records stay.
 const MAX_ENDED_TRANSFERS: usize = 50;
-/// Most characters of a volume's name in that of its backup.
-const MAX_NAME_CHARACTERS: usize = 120;
-
-/// How a backup gets consistent data. By default, the services stop.
-#[derive(Default)]
-pub(super) struct BackupMethod {
-    hooks: Option<Hooks>,
-    pauses: bool,
-    dump: Option<DumpCommands>,
-}
-
-impl BackupMethod {
-    pub(super) fn of(schedule: &Schedule) -> Self {
-        Self {
-            hooks: schedule.schedule.hooks.clone(),
-            pauses: schedule.policy().is_some_and(|policy| policy.pause),
-            dump: schedule.policy().and_then(BackupPolicy::dump_commands),
-        }
-    }
-}
 
 pub(super) fn refused<T>(problem: String) -> Result<T, MarathonError> {
     Err(MarathonError::BadRequest(problem))
@@ -74,30 +51,8 @@ pub(super) fn plan_transfer(
             plan_move(view, volume, to, *leaves_host_paths, now)
         }
         TransferRequest::Backup { volume, store, hooks, copy, pauses } => {
-            let group = match copy {
-                Some(copy) => old_copy_group(view, volume, copy)?,
-                None => idle_group(view, volume, Grouping::Written)?,
-            };
-            let record = view.records().volume(volume);
-            if record.backups.len() >= MAX_BACKUPS {
-                return refused(format!(
-                    "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
-                ));
-            }
-            // Without a store of its own, a backup has the settings of the first schedule.
-            let first = if store.is_none() { record.schedules.first() } else { None };
-            if let Some(policy) = first.and_then(Schedule::policy)
-                && let Some(obstacle) = backup_obstacle(view, policy)
-            {
-                return refused(obstacle);
-            }
-            let method = match (copy, hooks, pauses) {
-                (Some(_), ..) => BackupMethod::default(),
-                (None, None, false) => first.map(BackupMethod::of).unwrap_or_default(),
-                _ => BackupMethod { hooks: hooks.clone(), pauses: hooks.is_none(), dump: None },
-            };
-            let store = store.as_ref().or_else(|| first.map(|first| &first.schedule.store));
-            plan_backup(view, group, store, method, None, now)
+            let method = BackupMethod::requested(hooks.clone(), *pauses);
+            plan_backup_by_hand(view, volume, copy.as_deref(), store.as_ref(), method, now)
         }
         TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
             let group = replaceable_group(view, volume)?;
@@ -280,52 +235,6 @@ pub(super) fn new_replacement(
     Transfer { warnings, is_source_lost, ..new_transfer(view, purpose, group, from, to, now) }
 }
 
-/// Plans the backup of a group. Without a store, it goes to the machine of the data.
-pub(super) fn plan_backup(
-    view: &dyn ClusterView,
-    mut group: VolumeGroup,
-    store: Option<&BackupStore>,
-    BackupMethod { hooks, pauses, dump }: BackupMethod,
-    schedule: Option<u32>,
-    now: Timestamp,
-) -> Result<Transfer, MarathonError> {
-    if dump.is_some() {
-        group.volumes.truncate(1);
-        check_containers(view, &group, "a dump")?;
-    } else if pauses {
-        check_containers(view, &group, "a pause")?;
-    }
-    let machine = readable_machine(view, &group)?;
-    let mut current = group.volumes.iter().filter(|volume| !volume.is_old_copy);
-    if let Some(problem) = current.find_map(|volume| backup_source_problem(view, &volume.name)) {
-        return refused(problem);
-    }
-    let volume = group.volumes.first().map_or("", |volume| &volume.name);
-    let own =
-        BackupStore::Node { node: machine.name.clone(), agent_id: machine.agent_id.clone(), directory: None };
-    let store = usable_store(view, store.unwrap_or(&own))?;
-    check_no_slow_upload(view, volume, &store)?;
-    // Clients fetch their files from the node of the volume, and expect plain ones.
-    let is_encrypted = view.state().secrets().get(RECIPIENTS_SECRET).is_some()
-        && (schedule.is_some() || dump.is_some() || !store.is_same(&own));
-    if is_encrypted && !view.has_copy_records() {
-        return Err(MarathonError::NotImplemented("upgrade all masters for encrypted backups".to_owned()));
-    }
-    let suffix = if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
-    let kind = if dump.is_some() { DUMP_SUFFIX } else { "" };
-    let stem = archive_stem(volume, view.records().next_transfer_number(), now);
-    let name = format!("{stem}{kind}.tar{suffix}");
-    let purpose = Purpose::Backup {
-        file: BackupFile { store, name },
-        hooks,
-        is_scheduled: schedule.is_some(),
-        schedule,
-        pauses,
-        dump,
-    };
-    Ok(new_transfer(view, purpose, group, machine.clone(), machine, now))
-}
-
 pub(super) fn new_transfer(
     view: &dyn ClusterView,
     purpose: Purpose,
@@ -500,14 +409,4 @@ pub(super) fn usable_store(
         }
         store => Ok(store),
     }
-}
-
-/// The name of an archive without its suffixes, such as `data-20270102T120000Z-7`.
-fn archive_stem(volume: &str, number: u64, now: Timestamp) -> String {
-    let plain = |letter: char| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' };
-    let volume: String = volume.chars().take(MAX_NAME_CHARACTERS).map(plain).collect();
-    let time = now.rfc3339_millis();
-    let whole_seconds = time.chars().take_while(|letter| *letter != '.');
-    let time: String = whole_seconds.filter(char::is_ascii_alphanumeric).collect();
-    format!("{volume}-{time}Z-{number}")
 }

@@ -18,7 +18,7 @@ use mesita_base::time::Timestamp;
 use mesita_definitions::ids;
 use mesita_state::{Reservation, VolumeLocation};
 
-use super::backups::{deletion_order, note_backup, retain_backups};
+use super::backups::{deletion_order, note_backup, numbered_backup, retain_backups};
 use super::copies::{break_history, current_copy, is_same_place};
 use super::dump_proofs::note_loaded_dump;
 use super::records::RecordsDraft;
@@ -332,6 +332,13 @@ pub(super) fn end_single_transfer(
             (Phase::Cancelled, Some(_)) => {}
             (Phase::Cancelled, None) => {
                 note_verification(view, backup, Some("it was cancelled".to_owned()), draft, now)
+            }
+            // A restore takes the recorded `load`, so a success with another one does not end the failure of that.
+            (Phase::Done, _) if view.records().loads.contains_key(&transfer.number) => {
+                let known = numbered_backup(view, backup);
+                if known.is_ok_and(|known| known.verification_failure.is_none()) {
+                    note_verification(view, backup, None, draft, now);
+                }
             }
             (_, problem) => note_verification(view, backup, problem.clone(), draft, now),
         }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::copies::CopyState;
 use mesita_controllers::{loss_advice, recovery_advice, volume_hold};
 use mesita_definitions::AppSpec;
 use mesita_state::Instance;
@@ -142,7 +143,9 @@ impl Services {
     /// Names the machines that have volumes of an app, if instances are missing.
     pub(super) fn volume_reasons(&self, id: &str) -> Vec<String> {
         let app = self.app(id).filter(|app| !app.is_global && self.missing_ignoring_delay(id) > 0);
-        let volumes = app.into_iter().flat_map(AppSpec::volumes);
+        // `copy_reasons` explains a volume that its machine has lost.
+        let is_missing = |volume: &str| self.records.volume(volume).has(CopyState::Missing);
+        let volumes = app.into_iter().flat_map(AppSpec::volumes).filter(|volume| !is_missing(volume));
         let located = volumes.filter_map(|volume| Some((volume, self.state.volumes().get(volume)?)));
         located
             .map(|(volume, location)| {

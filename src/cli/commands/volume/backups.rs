@@ -8,8 +8,8 @@ use mesita_api::backup_policy::{DEFAULT_KEEP, DEFAULT_S3_REGION, DEFAULT_S3_SECR
 use mesita_api::cluster_backups::ClusterSchedule;
 use mesita_api::retention::Retention;
 use mesita_api::transfers::{
-    Backup, BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
-    TransferRequest, other_volume_problem,
+    Backup, BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, Machine, OTHER_VOLUME_REMEDY, Purpose,
+    ScheduleRequest, TransferRequest, other_volume_problem,
 };
 use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
@@ -207,15 +207,36 @@ pub(super) async fn backup(arguments: BackupArgs, target: &Target, printer: Prin
         copy: copy.clone(),
         pauses: pause,
     };
-    match local.filter(|_| !start.dry_run) {
-        Some(path) => backup_to_file(&request, path, target, printer).await,
-        None => transfers::run(&request(store), start, &[], &operations, printer).await,
+    let Some(path) = local else {
+        return transfers::run(&request(store), start, &[], &operations, printer).await;
+    };
+    let node = node_of_data(&request, &operations, printer).await?;
+    let request = request(Some(backup_files::upload_place(&node).store));
+    if start.dry_run {
+        return transfers::run(&request, start, &[], &operations, printer).await;
     }
+    backup_to_file(&request, path, target, printer).await
+}
+
+/// Asks with a dry run which node would make a backup.
+async fn node_of_data(
+    request: &(dyn Fn(Option<BackupStore>) -> TransferRequest + Sync),
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Machine> {
+    // A store without a node means that of the data. A request without a store would wait for the declared one.
+    let own = backup_files::upload_place(&Machine::default()).store;
+    let planned = match operations.begin_after_backups(&request(Some(own)), true, &printer).await {
+        Ok(planned) => planned,
+        // Clusters up to 0.2.0 refuse such a store. Any other refusal comes again.
+        Err(_) => operations.begin_after_backups(&request(None), true, &printer).await?,
+    };
+    Ok(planned.first.from)
 }
 
 /// Makes a backup on the node of the volume, and fetches it from there.
 async fn backup_to_file(
-    request: &(dyn Fn(Option<BackupStore>) -> TransferRequest + Sync),
+    request: &TransferRequest,
     path: PathBuf,
     target: &Target,
     printer: Printer,
@@ -225,9 +246,9 @@ async fn backup_to_file(
     tempfile::tempfile_in(if path.is_dir() { &path } else { directory })
         .map_err(|error| ClientError::unwritable(&path.display().to_string(), &error))?;
     let operations = OperationClient::new(target)?;
-    let node = operations.begin_after_backups(&request(None), true, &printer).await?.first.from;
-    let request = request(Some(backup_files::upload_place(&node).store));
-    let begun = operations.begin_after_backups(&request, false, &printer).await?.first;
+    let begun = operations.begin_after_backups(request, false, &printer).await?.first;
+    begun.warnings.iter().for_each(|warning| printer.warning(warning));
+    let node = begun.from;
     let transfer = transfers::follow(begun.number, &operations, printer).await?;
     let Purpose::Backup { file, .. } = &transfer.purpose else { return Ok(transfers::report(&transfer)) };
     let (path, number) = (if path.is_dir() { path.join(&file.name) } else { path }, transfer.number);

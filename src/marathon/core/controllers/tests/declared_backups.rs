@@ -1,7 +1,7 @@
 //! Backups that apps declare, with their pauses and verifications.
 
 use mesita_api::backup_policy::{BACKUPS, RECIPIENTS_SECRET};
-use mesita_api::transfers::{OperationRequest, TransferRequest};
+use mesita_api::transfers::{BackupStore, OperationRequest, TransferRequest};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError};
 use mesita_state::{Command, SealedSecret, SecretChange};
 use serde_json::{Value, json};
@@ -167,6 +167,93 @@ fn the_last_backup_before_a_drop_and_its_warning_stay_until_the_operator_removes
     assert_eq!(disks.data_warnings(), "");
     disks.run(20);
     assert_eq!((sizes(&mut disks), disks.data_warnings()), (vec![json!(200)], String::new()));
+}
+
+/// A volume whose schedule keeps one backup, after it was emptied.
+fn emptied() -> Disks {
+    let mut disks = Disks::running(&[declaring("/db", json!({ "keep": { "last": 1 }, "pause": true }))]);
+    disks.create_key();
+    disks.fault = of_size::<9_000_000>;
+    disks.run(35);
+    disks.fault = of_size::<200>;
+    disks.run(30);
+    disks
+}
+
+fn backup_sizes(disks: &mut Disks) -> Vec<Value> {
+    disks.listed("backups").iter().map(|one| one["bytes"].clone()).collect()
+}
+
+#[test]
+fn new_data_in_an_emptied_volume_is_no_all_clear() {
+    let mut disks = emptied();
+    disks.fault = of_size::<8_000_000>;
+    disks.run(30);
+    assert_eq!(backup_sizes(&mut disks), [9_000_000, 200, 8_000_000]);
+    assert!(disks.data_warnings().contains("has only 0 %"), "{}", disks.data_warnings());
+}
+
+#[test]
+fn a_backup_of_another_kind_is_no_all_clear() {
+    let mut disks = emptied();
+    let dumps = json!({ "keep": { "last": 1 }, "dump": "print", "load": "read", "verify": false });
+    disks.nodes.script.put(&[declaring("/db", dumps)]);
+    disks.run(30);
+    assert!(disks.kept_in(".dump.") > 0);
+    assert_eq!(backup_sizes(&mut disks), [9_000_000, 200, 200]);
+    assert!(disks.data_warnings().contains("has only 0 %"), "{}", disks.data_warnings());
+}
+
+#[test]
+fn each_loss_of_data_needs_its_own_decision() {
+    let mut disks = emptied();
+    for fault in [of_size::<3_000_000>, of_size::<300>] {
+        disks.fault = fault;
+        disks.run(30);
+    }
+    assert_eq!(backup_sizes(&mut disks), [9_000_000, 3_000_000, 300]);
+    let listed = disks.listed("backups");
+    let first = listed[0]["number"].as_u64().expect("a number");
+    disks.nodes.ask(&OperationRequest::RemoveBackup(first)).expect("removed");
+    disks.run(20);
+    assert_eq!(backup_sizes(&mut disks), [3_000_000, 300]);
+    let remedy = format!("--rm {}`", listed[1]["number"]);
+    assert!(disks.data_warnings().contains(&remedy), "{}", disks.data_warnings());
+}
+
+#[test]
+fn a_volume_that_is_emptied_again_and_again_keeps_a_limited_number_of_backups() {
+    let mut disks = emptied();
+    for fault in [of_size::<7_000_000>, of_size::<200>].repeat(14) {
+        disks.fault = fault;
+        disks.run(10);
+    }
+    let sizes = backup_sizes(&mut disks);
+    assert_eq!(sizes[0], 9_000_000);
+    assert!((20..=21).contains(&sizes.len()), "{sizes:?}");
+}
+
+#[test]
+fn a_backup_to_another_place_takes_the_declared_pause() {
+    let mut disks = Disks::running(&[declaring("/db", json!({ "pause": true }))]);
+    let tasks = disks.nodes.script.tasks();
+    assert_eq!(disks.transfer(backup("data"))["phase"], "done");
+    assert_eq!(disks.nodes.script.tasks(), tasks);
+}
+
+#[test]
+fn a_backup_to_the_own_node_needs_nothing_of_the_declared_store() {
+    let mut disks = Disks::running(&[declaring("/db", json!({ "pause": true }))]);
+    let own = BackupStore::Node { node: String::new(), agent_id: String::new(), directory: None };
+    let request = TransferRequest::Backup {
+        volume: "data".to_owned(),
+        store: Some(own),
+        hooks: None,
+        copy: None,
+        pauses: false,
+    };
+    assert_eq!(disks.transfer(request)["phase"], "done");
+    assert_eq!(disks.listed("backups")[0]["file"]["store"]["node"]["node"], "node-a");
 }
 
 #[test]

@@ -238,3 +238,30 @@ fn a_release_warns_of_an_unproved_dump_and_refuses_one_that_needs_a_device() {
     let warnings = script.release(&with_device(json!({ "verify": true }))).warnings.concat();
     assert!(warnings.contains("the dump of data has never been loaded"), "{warnings}");
 }
+
+#[test]
+fn a_given_load_does_not_end_the_failure_of_the_declared_one() {
+    let mut disks = Disks::with_dumps(json!({}));
+    disks.fault = |step| match step {
+        Step::Verify { .. } => Some(OrderState::Failed(TransferError::lasting("no such file"))),
+        _ => None,
+    };
+    disks.transfer(dump());
+    disks.fault = |_| None;
+    disks.begin_with_load(&verify(), "by hand").expect("begun");
+    assert!(disks.data_warnings().contains("no such file"), "{}", disks.data_warnings());
+    disks.transfer(verify());
+    assert_eq!(disks.data_warnings(), "");
+}
+
+#[test]
+fn a_backup_by_hand_says_how_it_differs_from_the_declared_ones() {
+    let mut disks = Disks::with_dumps(json!({}));
+    assert!(!disks.transfer(dump())["warnings"].to_string().contains("--to"));
+    let warnings = disks.transfer(backup("data"))["warnings"].to_string();
+    assert!(warnings.contains("stops /db") && warnings.contains("--pause"), "{warnings}");
+
+    disks.deploy(mounting("/db", &["data:/data"]));
+    let warnings = disks.transfer(dump())["warnings"].to_string();
+    assert!(warnings.contains("stays on node-a") && warnings.contains("node:node-c"), "{warnings}");
+}

@@ -132,3 +132,19 @@ fn a_restored_cluster_advises_the_restore_and_reports_a_diverged_copy_only_if_it
     disks.run(3);
     assert!(disks.data_warnings().contains("on node-a has diverged"), "{}", disks.data_warnings());
 }
+
+#[test]
+fn all_advice_about_an_empty_machine_names_the_restore_if_a_backup_is_within_reach() {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    disks.copies.remove("a");
+    disks.run(61);
+    disks.end_database();
+    disks.run(3);
+    for advice in [disks.reasons(), disks.data_warnings()] {
+        assert!(advice.contains("`mesita volume restore --lost`"), "{advice}");
+        assert!(!advice.contains("is on node-a"), "{advice}");
+    }
+    disks.lose("c");
+    assert!(!disks.reasons().contains("--lost"), "{}", disks.reasons());
+}
