@@ -129,9 +129,8 @@ pub(super) fn plan(
     if network == Network::User {
         plan.join(NetworkEndpoint { name: network_name.clone(), ..NetworkEndpoint::default() });
     }
-    for parameter in &docker.parameters {
-        let parameter =
-            Parameter::parse(&parameter.key, &parameter.value).map_err(PlanError::InvalidParameter)?;
+    for flag in &docker.parameters {
+        let parameter = Parameter::parse(&flag.key, &flag.value).map_err(PlanError::InvalidParameter)?;
         plan.guarded.extend(parameter.needed_permission().map(|_| parameter.clone()));
         parameters::apply(parameter, &mut plan);
     }
