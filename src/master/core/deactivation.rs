@@ -80,7 +80,7 @@ impl Master {
         // Unknown agents get the same answer as active ones (as in Mesos).
         DeactivationChange::Reactivate
             .apply(present, Timestamp::default())
-            .map_err(|problem| ApiError::Invalid(problem.to_owned()))?;
+            .map_err(|problem| ApiError::Invalid(problem.to_string()))?;
         self.deactivate(reply, agent_id, DeactivationChange::Reactivate, effects)
     }
 
@@ -184,7 +184,7 @@ fn grace_period(duration: &prost_types::Duration) -> Result<Duration, ApiError> 
     grace.ok_or_else(|| {
         let problem =
             "'drain_agent.max_grace_period' must have no negative seconds, and less than a second of nanos";
-        ApiError::Invalid(problem.to_owned())
+        ApiError::Invalid(problem.to_string())
     })
 }
 
