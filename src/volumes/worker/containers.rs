@@ -158,9 +158,13 @@ impl Worker {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 read => read.map_err(|error| failed("read", &path, error))?,
             };
+        // A container that fails must not keep the others paused.
+        let mut unpaused = Ok(());
         for container in &held.paused {
-            self.0.engine.unpause(container).await?;
+            let outcome = self.0.engine.unpause(container).await;
+            unpaused = unpaused.and(outcome);
         }
+        unpaused?;
         if let Some(name) = &held.scratch {
             self.0.engine.remove_scratch(name).await?;
         }
