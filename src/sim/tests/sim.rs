@@ -54,6 +54,11 @@ fn seeds() -> Vec<u64> {
     (first..first + number("MESITA_SIM_SEEDS").unwrap_or(SEEDS)).collect()
 }
 
+/// Whether `scripts/sim.sh` or a user has chosen the number of simulations.
+fn is_long_run() -> bool {
+    number("MESITA_SIM_SEEDS").is_some()
+}
+
 fn duration() -> Duration {
     Duration::from_secs(number("MESITA_SIM_SECONDS").unwrap_or(SECONDS))
 }
@@ -173,10 +178,7 @@ fn no_write_is_lost_unless_a_command_names_that() {
         counted.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
     }
     eprintln!("{counts:?}");
-    assert!(
-        number("MESITA_SIM_SEEDS").is_some() || counts.len() == 12,
-        "something never happens: {counts:?}"
-    );
+    assert!(is_long_run() || counts.len() == 12, "something never happens: {counts:?}");
 }
 
 #[test]
@@ -215,19 +217,22 @@ fn hold(worlds: &[(u64, Options)]) {
 
 #[test]
 fn whatever_goes_wrong_it_comes_to_rest_as_it_should() {
-    hold(&worlds("faults", 1));
+    // These worlds are the slowest.
+    let step = if is_long_run() { 1 } else { 5 };
+    hold(&worlds("faults", step));
 }
 
 #[test]
 fn a_majority_is_enough_to_go_on() {
-    hold(&worlds("majority", 4));
+    let step = if is_long_run() { 4 } else { 10 };
+    hold(&worlds("majority", step));
 }
 
 #[test]
 fn what_failed_once_does_not_fail_again() {
     // Without optimisation, a simulated hour takes minutes. Only `scripts/sim.sh`, which sets the number of
     // simulations, runs seeds that need one.
-    let longest = if number("MESITA_SIM_SEEDS").is_some() { u64::MAX } else { SECONDS };
+    let longest = if is_long_run() { u64::MAX } else { SECONDS };
     let mut worlds = Vec::new();
     for line in FAILED.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words = Vec::from_iter(line.split_whitespace());
@@ -260,7 +265,8 @@ fn frameworks_talk_to_their_executors() {
 
 #[test]
 fn a_seed_decides_everything() {
-    for seed in seeds().into_iter().step_by(3).take(20) {
+    let count = if is_long_run() { 20 } else { 2 };
+    for seed in seeds().into_iter().step_by(3).take(count) {
         let options = Options::drawn(seed, Duration::from_secs(20), false);
         let twice =
             [run(seed, &options), run(seed, &options)].map(|ran| ran.map_err(|failure| failure.to_string()));
