@@ -162,7 +162,7 @@ impl Worker {
         let mut unpaused = Ok(());
         for container in &held.paused {
             let outcome = self.0.engine.unpause(container).await;
-            unpaused = unpaused.and(outcome);
+            unpaused = unpaused.and(outcome.map(drop));
         }
         unpaused?;
         if let Some(name) = &held.scratch {
