@@ -111,11 +111,11 @@ pub trait ReleasesView: ClusterView {
     fn unstarted(&self, id: &str) -> Option<&AppSpec>;
     /// Whether an app waits for its dependencies, or for an earlier step of its deployment.
     fn waits_for_others(&self, id: &str) -> bool;
-    /// If this is a one-shot app that has not ended yet, an app that needs it completed.
+    /// The id of an app that waits for the one-shot app `id` to complete. `None` once `id` has ended.
     fn awaits_completion_of(&self, id: &str) -> Option<&str>;
     /// How often a task of an app recently ended although the app still needed it.
     fn recent_end_count(&self, id: &str, now: Mono) -> u32;
-    /// When that last happened, and whether the task had run.
+    /// When a task of an app last ended although the app still needed it, and whether that task had run.
     fn last_end(&self, id: &str, now: Mono) -> Option<(Timestamp, bool)>;
     /// Why an app cannot reach its desired state unless the user changes something.
     fn blocked(&self, id: &str, now: Mono) -> Option<String>;

@@ -2,6 +2,8 @@
 //!
 //! This is the plan of `mesita volume restore --lost`. Its `problems` prevent the recovery, and its `warnings` do not.
 //! Volumes that an instance mounts together go to one machine, and those to which it writes should come from one backup.
+//!
+//! Each listing of the backups includes this plan, and the client reads it again before each restore.
 
 use mesita_api::cluster_backups::{PlannedRestore, RecoveryPlan};
 use mesita_api::copies::CopyState;
@@ -45,7 +47,7 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
             let names = lost.iter().copied().filter(|name| part.has_volume(name));
             restores.extend(choose_backups(view, names.collect(), part.volumes.len(), &mut plan));
         }
-        let Some(first) = restores.first().map(|(volumes, _)| volumes.join(", ")) else { continue };
+        let Some(first_names) = restores.first().map(|(volumes, _)| volumes.join(", ")) else { continue };
         match recovery_target(view, group, &mut loads) {
             Ok(to) => plan.restores.extend(restores.into_iter().map(|(volumes, backup)| PlannedRestore {
                 volumes,
@@ -54,7 +56,7 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
                 node: to.name.clone(),
                 agent_id: to.agent_id.clone(),
             })),
-            Err(problem) => plan.problems.push(format!("no node can take {first}: {problem}")),
+            Err(problem) => plan.problems.push(format!("no node can take {first_names}: {problem}")),
         }
     }
     for app in view.apps().filter(|app| app.instances() > 0 && !app.is_global) {
@@ -86,7 +88,8 @@ pub(super) fn is_volume_lost(view: &dyn ClusterView, name: &str) -> bool {
     has_no_copy && transfer_of(view, name).is_none_or(|open| !open.replaces_data())
 }
 
-/// Set if another replica has later data for a lost volume. With its own backup, this one could become the primary.
+/// Advises against the restore of a lost volume if another replica has later data: the restored replica could become
+/// the primary with its older data.
 pub(super) fn replica_advice(view: &dyn ClusterView, name: &str) -> Option<String> {
     let all = replica_volumes(view, name);
     // Live data is later than any backup.
@@ -120,11 +123,11 @@ fn choose_backups<'a>(
             continue;
         }
         let record = view.records().volume(name);
-        let silent = record
+        let unreported = record
             .awaited
             .iter()
             .find(|one| view.is_reachable(&responsible_machine(view, one, VolumeKind::Docker).agent_id));
-        if let Some(machine) = silent {
+        if let Some(machine) = unreported {
             plan.problems
                 .push(format!("{} has not reported its copies of {name} yet; try again", machine.name));
         }
@@ -172,9 +175,10 @@ fn recovery_target(
 ) -> Result<Machine, NoRoom> {
     let own = group.volumes.iter().filter_map(|volume| Some((volume.name.as_str(), group.machine.clone()?)));
     let mut all = own.chain(group.services.iter().flat_map(|id| other_volumes(view, id, &group.volumes)));
-    let fixed =
+    let surviving_volume =
         all.find(|(name, machine)| !is_volume_lost(view, name) && view.is_reachable(&machine.agent_id));
-    let may_take =
-        |agent: &&KnownAgent| fixed.as_ref().is_none_or(|(_, machine)| machine.agent_id == agent.id());
+    let may_take = |agent: &&KnownAgent| {
+        surviving_volume.as_ref().is_none_or(|(_, machine)| machine.agent_id == agent.id())
+    };
     place_group_among(view, group, &view.nodes().active().filter(may_take).collect::<Vec<_>>(), loads)
 }

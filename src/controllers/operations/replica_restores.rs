@@ -34,7 +34,8 @@ pub(super) fn plan_transfers(
     let TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } = request else {
         return Ok(vec![plan_transfer(view, request, now)?]);
     };
-    if !volume.starts_with('/') {
+    let is_service_id = volume.starts_with('/');
+    if !is_service_id {
         check_not_replicated(view, volume, *backup, file.as_ref())?;
         return Ok(vec![plan_transfer(view, request, now)?]);
     }
@@ -42,12 +43,13 @@ pub(super) fn plan_transfers(
         return refused(format!("all replicas of {volume} are restored together; leave out --to and --only"));
     }
     let replicas = restorable_replicas(view, volume)?;
+    // Each replica is an app of its own, with one instance.
     let volumes: Vec<String> = replicas.iter().flat_map(|app| app.written_volumes_of_instance(1)).collect();
     let last = volumes.iter().filter_map(|name| last_backup(view, name)).map(|one| one.number).max();
     let file = archive_to_restore(view, volume, backup.or(last), file.as_ref())?;
-    let origin = check_origin(view, &file, &volumes, *refuses_other_volume)?;
+    let origin_warning = check_origin(view, &file, &volumes, *refuses_other_volume)?;
     let mut transfers = plan_replica_restores(view, &replicas, file, *refuses_other_volume, now)?;
-    transfers[0].warnings.splice(..0, origin);
+    transfers[0].warnings.splice(..0, origin_warning);
     Ok(transfers)
 }
 
@@ -92,10 +94,11 @@ fn plan_replica_restores(
         if !is_in_place(&transfer) || group.machine.is_none() {
             let is_free = |agent: &&KnownAgent| !taken_hosts.contains(&agent.info.hostname);
             let free: Vec<&KnownAgent> = view.nodes().active().filter(is_free).collect();
-            let is_bound =
+            let has_other_volumes =
                 group.services.iter().any(|id| other_volumes(view, id, &group.volumes).count() > 0);
             // Without a free machine that fits, replicas share one.
-            if !is_bound && let Ok(machine) = place_group_among(view, &group, &free, &mut machine_loads(view))
+            if !has_other_volumes
+                && let Ok(machine) = place_group_among(view, &group, &free, &mut machine_loads(view))
             {
                 transfer = plan_restore(
                     view,

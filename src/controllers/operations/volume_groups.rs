@@ -83,6 +83,7 @@ pub(super) fn has_volume(reservation: &Reservation, name: &str) -> bool {
 pub(super) fn reservations_by_volume(view: &dyn AppsView) -> BTreeMap<&str, &Arc<Reservation>> {
     let mut kept: Vec<&Arc<Reservation>> =
         view.state().reservations().iter().filter(|reservation| !reservation.is_released).collect();
+    // The map keeps the last entry for a name, so the preferred reservation must come last.
     kept.sort_by_key(|reservation| (!reservation.is_abandoned, reservation.left_order));
     let named = kept.into_iter().flat_map(|reservation| {
         reservation
@@ -212,6 +213,7 @@ pub(super) fn narrow_group(
     group.volumes.retain(keeps);
     let uses = |id: &str, volume: &Volume| match reservation_of(view, &volume.name) {
         Some(reservation) => reservation.app_id == id,
+        // `volume_labels` is `Some` for each volume that the app mounts, even one without labels.
         None => view.app(id).is_some_and(|app| app.volume_labels(&volume.name).is_some()),
     };
     group.services.retain(|id| group.volumes.iter().any(|volume| uses(id, volume)));

@@ -2,7 +2,7 @@
 //!
 //! Such a change is a *release*. [`plan_release`] collects it in a [`ReleaseDraft`], and returns one command for the
 //! registry: the new versions of apps, the steps of their deployment, and an *order* that says what the release must
-//! achieve.
+//! achieve. Both requests of clients and automatic rollbacks are planned here.
 //!
 //! Containers outlive their tasks, as with Docker Compose. The label [`KeptContainer`] describes them, and a new `hash` in
 //! it makes the agent create new ones. `Apply::stops_first` marks a request of `mesita compose`, which behaves as Docker
@@ -201,7 +201,7 @@ impl ReleaseDraft<'_> {
         self.order.timeout_seconds = apply.timeout_seconds;
         let mut replaced = Vec::new();
         for service in &apply.services {
-            let mut app = self.read(service)?;
+            let mut app = self.parse_service_app(service)?;
             let id = app.id.clone();
             if let Some(source) = app.labels.remove(TAKES_ROUTES_FROM) {
                 self.route_sources.insert(id.clone(), source);
@@ -220,11 +220,11 @@ impl ReleaseDraft<'_> {
         }
         // A service may have fewer replicas than before, or may get or lose their identities.
         let applied = self.order.started.iter().filter_map(|id| self.apps.get(id));
-        let counts: BTreeMap<String, u32> = applied
+        let replica_counts: BTreeMap<String, u32> = applied
             .map(|app| (service_id(app).to_owned(), app.deploy.numbered_replicas.unwrap_or(0)))
             .collect();
         for app in self.selected(None) {
-            let count = counts.get(service_id(&app));
+            let count = replica_counts.get(service_id(&app));
             let is_surplus =
                 count.is_some_and(|count| app.replica.as_ref().is_none_or(|replica| replica.slot > *count));
             let is_orphan = apply.remove_all_but.as_ref().is_some_and(|names| !names.contains(name_of(&app)));
@@ -244,7 +244,7 @@ impl ReleaseDraft<'_> {
     }
 
     /// The app of a service, with its service ports.
-    fn read(&self, service: &ServiceDefinition) -> Result<App, MarathonError> {
+    fn parse_service_app(&self, service: &ServiceDefinition) -> Result<App, MarathonError> {
         let mut app: App = serde_json::from_value(service.app.clone())
             .map_err(|error| MarathonError::BadRequest(format!("an app cannot be read: {error}")))?;
         let project = self.project;
@@ -343,6 +343,7 @@ impl ReleaseDraft<'_> {
         }
         kept.stops_first = apply.stops_first;
         kept.is_rollback = self.order.operation == Operation::Rollback;
+        // Agents replace the containers that Docker Compose created before this time, so round it up.
         let next_second = self.now.nanos() / 1_000_000_000 + 1;
         kept.takes_over_before = if apply.takes_over { Some(next_second) } else { None };
         if action != ServiceAction::Scale {
@@ -473,6 +474,7 @@ impl ReleaseDraft<'_> {
         self.order_steps(steps, acts_as_compose)
     }
 
+    /// Checks that the apps fit together, and turns the draft into the plan and the receipt.
     fn finish(
         mut self,
         deployment_id: String,

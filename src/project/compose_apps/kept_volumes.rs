@@ -1,5 +1,8 @@
-//! Names the changes of volumes that cannot be applied. A volume gets a driver, options and labels only when the engine
-//! creates it. The agent creates it again if that loses nothing; in all other cases, it stays as it is.
+//! Warns of changes of volumes that cannot be applied, and puts the existing driver and options into the project.
+//! A local deployment and the preview of a deployment both do this.
+//!
+//! A volume gets a driver, options and labels only when the engine creates it. The agent creates it again if that loses
+//! nothing; in all other cases, it stays as it is.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,7 +19,7 @@ use mesita_docker::engine::{Engine, EngineError, ReadContainers as _};
 /// The engine does not answer.
 pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec<String>, EngineError> {
     let mounts = project.services.values().flat_map(|service| &service.mounts);
-    let mounted: BTreeSet<&String> = mounts
+    let mounted_keys: BTreeSet<&String> = mounts
         .filter_map(|mount| match &mount.source {
             MountSource::Volume { name, .. } => name.as_ref(),
             _ => None,
@@ -24,7 +27,7 @@ pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec
         .collect();
     let mut warnings = Vec::new();
     for (key, volume) in
-        project.volumes.iter_mut().filter(|(key, volume)| !volume.is_external && mounted.contains(key))
+        project.volumes.iter_mut().filter(|(key, volume)| !volume.is_external && mounted_keys.contains(key))
     {
         let client = engine.client().await?;
         let name = &volume.name;

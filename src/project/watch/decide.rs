@@ -13,6 +13,7 @@ const NEVER_WATCHED: [&str; 9] = [
     "**/*~",
     "**/.*.swp",
     "**/.*.swx",
+    // Vim creates this file to test whether it can write to a folder.
     "**/4913",
     "**/.#*",
     "**/#*#",
@@ -131,15 +132,16 @@ impl Actions {
     /// Applies a rule to a file.
     fn add(&mut self, rule: &Rule, file: &Path, change: FileChange) {
         let Some(place) = rule.relative_path(file) else { return };
-        let is_whole = place.as_os_str().is_empty();
-        if is_whole && change != FileChange::Written {
+        let is_rule_root = place.as_os_str().is_empty();
+        if is_rule_root && change != FileChange::Written {
             // A program may be about to replace everything that the rule watches. Do not empty the container for that.
             // The target also keeps its permissions: it may be a folder such as `/tmp`.
             return;
         }
         // Only the actions that copy no files lack a target.
         let root = rule.definition.target.as_deref().unwrap_or_default().trim_end_matches('/');
-        let target = if is_whole { root.to_owned() } else { format!("{root}/{}", place.to_string_lossy()) };
+        let target =
+            if is_rule_root { root.to_owned() } else { format!("{root}/{}", place.to_string_lossy()) };
         let source = match change {
             FileChange::Written => Source::File(file.to_owned()),
             FileChange::Folder => Source::Folder(file.to_owned()),
@@ -148,7 +150,9 @@ impl Actions {
         match &rule.definition.action {
             WatchAction::Rebuild => self.is_rebuilt = true,
             WatchAction::Restart => self.is_restarted = true,
-            WatchAction::Sync => drop(self.copies.insert(target, source)),
+            WatchAction::Sync => {
+                self.copies.insert(target, source);
+            }
             WatchAction::SyncAndRestart => {
                 self.is_restarted = true;
                 self.mounts.insert(target, source);

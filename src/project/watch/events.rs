@@ -100,6 +100,9 @@ impl FileEvents {
 
     /// Waits for changes. Returns the paths of files and folders that were written, created, renamed or removed, or
     /// that have other permissions. If the caller drops the future, the next call returns the changes.
+    ///
+    /// Returns all followed folders if the system has lost events. Forgets the folders that may have been replaced, so
+    /// the caller must follow its folders again after each call.
     pub(super) async fn next(&mut self) -> BTreeSet<PathBuf> {
         while self.changes.is_empty() {
             self.changes.arrived.notified().await;
@@ -109,11 +112,13 @@ impl FileEvents {
             tracing::debug!("files change without a pause");
         }
         let group = std::mem::take(&mut *self.changes.lock());
-        self.named(&group)
+        let changed = self.paths_for_caller(&group);
+        self.forget_replaced_folders(&group);
+        changed
     }
 
     /// The changed paths, as the caller names them.
-    fn named(&mut self, group: &Group) -> BTreeSet<PathBuf> {
+    fn paths_for_caller(&self, group: &Group) -> BTreeSet<PathBuf> {
         let mut named = BTreeSet::new();
         for (folder, followed) in &self.followed {
             if group.is_incomplete {
@@ -129,10 +134,13 @@ impl FileEvents {
                 }
             }
         }
-        // The system forgets a folder that was removed or replaced, so the caller must follow it again.
+        named
+    }
+
+    /// The system forgets a folder that was removed or replaced, so the caller must follow it again.
+    fn forget_replaced_folders(&mut self, group: &Group) {
         let is_replaced = |path: &Path| group.paths.iter().any(|changed| path.starts_with(changed));
         self.followed.retain(|_, followed| !is_replaced(&followed.real_path));
-        named
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs one trial: an attempt, and for what that shows a control run and a second attempt.
+//! Runs one trial: an attempt with a fault. A control run and a second attempt confirm its findings.
 //!
 //! Those two begin at the checkpoint, so a finding cannot come from an earlier trial.
 
@@ -27,13 +27,14 @@ impl TrialRunner<'_> {
     pub(super) async fn run(
         &mut self,
         trial: &Trial,
-        found: &RefCell<Exploration>,
+        exploration: &RefCell<Exploration>,
     ) -> (TrialResult, Option<Run>) {
         let mut reproduce = self.options.invocation.clone();
+        // The invocation ends with `--` and the command.
         let end_of_flags = reproduce.len().saturating_sub(self.options.command.len() + 1);
         reproduce.splice(end_of_flags..end_of_flags, ["--only".to_owned(), trial.name()]);
         let mut result = TrialResult::new(trial.clone(), reproduce);
-        match Box::pin(self.fill_in(&mut result, found)).await {
+        match Box::pin(self.fill_in(&mut result, exploration)).await {
             Ok(run) => (result, Some(run)),
             Err(error) => {
                 result.notes.push(error.to_string());
@@ -46,14 +47,14 @@ impl TrialRunner<'_> {
     async fn fill_in(
         &mut self,
         result: &mut TrialResult,
-        found: &RefCell<Exploration>,
+        exploration: &RefCell<Exploration>,
     ) -> Result<Run, ProjectError> {
         let trial = &result.trial.clone();
         let mut first = Observation::default();
         let observed = self.first_attempt(trial, &mut first).await;
         result.packets = first.run.packets;
         for finding in judge(&self.stack.baseline, trial, &first) {
-            let earlier = found.borrow();
+            let earlier = exploration.borrow();
             if earlier.findings().any(|(_, known)| known.id == finding.id) {
                 result.notes.push(format!("{} (as in an earlier trial)", first_line(&finding.text)));
                 result.repeated.push(finding.id);
@@ -104,7 +105,7 @@ impl TrialRunner<'_> {
         finding.kind == FindingKind::Collateral && route.is_some_and(|route| trial.may_break(route))
     }
 
-    /// Finds out whether such routes do: a delay of the link slows down exactly the requests that wait for it.
+    /// Finds out whether failed routes need the link: a delay slows down exactly the requests that wait for it.
     async fn probe_possible_links(&mut self, result: &mut TrialResult) -> Result<(), ProjectError> {
         let trial = &result.trial;
         let undecided = result.unconfirmed.iter().filter(|finding| self.may_need_link(trial, finding));
@@ -168,7 +169,7 @@ impl TrialRunner<'_> {
                 Err(ProjectError::NotRunning { .. }) => continue,
                 log => log?,
             };
-            // Logs only illustrate a finding, so an unreadable one does not fail the trial.
+            // Logs only illustrate a finding, so use the lines that could be read, even if some are missing.
             let lines = log.lines.into_iter().filter_map(|line| Some((line.time?, line.text)));
             let text = |bytes: &[u8]| format!("{:.500}", String::from_utf8_lossy(bytes));
             timeline.add(service.name(), lines.map(|(time, bytes)| (time, EntryKind::Log, text(&bytes))));

@@ -50,6 +50,7 @@ impl Worker {
     }
 
     async fn pause_and_copy(&self, order: &VolumeOrder, meter: &ProgressMeter) -> Result<DataSize> {
+        // The cluster's own tasks may still use the volumes.
         self.check_all_unused(order).await?;
         // Reopen the snapshots that an interrupted attempt has completed: all volumes must be of the same pause.
         for volume in &order.volumes {
@@ -65,10 +66,11 @@ impl Worker {
         let size = self.for_each_volume(order, meter).await?;
         let mut stayed_paused = self.running_users(order).await? == paused;
         for container in &paused {
-            stayed_paused &= self.0.engine.unpause(container).await?;
+            let was_paused = self.0.engine.unpause(container).await?;
+            stayed_paused &= was_paused;
         }
         if !stayed_paused {
-            return Err(TransferError::passing("a container has started or ended during thepause"));
+            return Err(TransferError::passing("a container has started or ended during the pause"));
         }
         Ok(size)
     }
@@ -117,9 +119,10 @@ impl Worker {
             return Err(TransferError::lasting("it has no data, so a healthy service would prove nothing"));
         }
         meter.begin("trying the service", 0);
-        let work = locks.first().ok_or_else(crate::error::unexpected)?.scratch_directory()?;
+        let work_dir = locks.first().ok_or_else(crate::error::unexpected)?.scratch_directory()?;
         let tried =
-            Box::pin(self.0.engine.try_service(&name, &roots.into_iter().collect(), &work, command)).await;
+            Box::pin(self.0.engine.try_service(&name, &roots.into_iter().collect(), &work_dir, command))
+                .await;
         let released = self.release_containers(order).await;
         with_cleanup(tried, released)?;
         Ok(size)
