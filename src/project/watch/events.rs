@@ -139,6 +139,9 @@ impl FileEvents {
 
     /// The system forgets a folder that was removed or replaced, so the caller must follow it again.
     fn forget_replaced_folders(&mut self, group: &Group) {
+        if group.is_incomplete {
+            self.followed.clear();
+        }
         let is_replaced = |path: &Path| group.paths.iter().any(|changed| path.starts_with(changed));
         self.followed.retain(|_, followed| !is_replaced(&followed.real_path));
     }
@@ -192,6 +195,17 @@ mod tests {
         };
         let waited = timeout(Duration::from_secs(30), waiting).await;
         assert!(waited.is_ok(), "no change of {missing:?}");
+    }
+
+    #[test]
+    fn after_lost_events_any_folder_may_have_been_replaced() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let mut events = FileEvents::start().expect("started");
+        events.follow(folder.path(), true).expect("followed");
+        events.forget_replaced_folders(&Group::default());
+        assert_eq!(events.followed.len(), 1);
+        events.forget_replaced_folders(&Group { is_incomplete: true, ..Group::default() });
+        assert!(events.followed.is_empty());
     }
 
     #[tokio::test]
