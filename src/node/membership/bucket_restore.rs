@@ -9,7 +9,6 @@ use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
 use mesita_crypto::secrets::{KEY_FILE, SecretKeys};
-use mesita_definitions::{self as definitions};
 use mesita_os::files;
 use mesita_registry::core::{Change, Command, Standing, State, TokenEntry};
 use mesita_state::{OperationRecord, OperationsUpdate, SealedSecret, SecretChange};
@@ -126,7 +125,7 @@ impl StoredCluster {
         })?;
         let sealed = key.seal(&name, self.folder.login.as_bytes()).map_err(failed)?;
         let secret = SealedSecret { name, key_id: key.id(), sealed, changed_ns: now.nanos() };
-        Ok(Change::Service(definitions::Command::Secrets(SecretChange::Put(secret))))
+        Ok(Change::Service(mesita_state::Command::Secrets(SecretChange::Put(secret))))
     }
 
     /// Lets the cluster look for its backups where the state was found, which may be a copy of the bucket.
@@ -152,6 +151,6 @@ impl StoredCluster {
             records: records.collect(),
             ..OperationsUpdate::default()
         };
-        Change::Service(definitions::Command::Operations(Box::new(update)))
+        Change::Service(mesita_state::Command::Operations(Box::new(update)))
     }
 }

@@ -164,8 +164,9 @@ impl Worker {
         // A container that fails must not keep the others paused.
         let mut unpaused = Ok(());
         for container in &held.paused {
-            let outcome = self.0.engine.unpause(container).await;
-            unpaused = unpaused.and(outcome.map(drop));
+            if let Err(error) = self.0.engine.unpause(container).await {
+                unpaused = Err(error);
+            }
         }
         unpaused?;
         if let Some(name) = &held.scratch {

@@ -39,9 +39,6 @@ pub(in crate::run) fn check_request(
         | Request::Projects(ProjectRequest::List)
         | Request::Volumes => Ok(Some(Listing::Objects)),
         Request::GetGroup { id, .. } if id == "/" => Ok(Some(Listing::Objects)),
-        Request::Secrets(SecretRequest::List { folder }) if folder.is_empty() => {
-            Ok(Some(Listing::Secrets(String::new())))
-        }
         // The outcome shows which apps these change.
         Request::PutApps { .. } | Request::CancelDeployment { .. } | Request::KillTasks { id: None, .. } => {
             Ok(None)
@@ -70,11 +67,7 @@ pub(in crate::run) fn check_request(
             require(access.has_app(id), id)
         }
         Request::ForgetVolume { name } => require(access.has_volume(name), &format!("the volume {name}")),
-        Request::Secrets(SecretRequest::List { folder }) => {
-            let start = format!("{}/", folder.trim_matches('/'));
-            require(access.scope().may_name_secret(&start), &format!("the folder {folder}"))?;
-            Ok(Some(Listing::Secrets(start)))
-        }
+        Request::Secrets(SecretRequest::List { folder }) => secrets_listing(folder, access).map(Some),
         Request::Secrets(
             SecretRequest::Get { name }
             | SecretRequest::Set { name, .. }
@@ -93,6 +86,18 @@ pub(in crate::run) fn check_request(
         }
         _ => require(false, "this request"),
     }
+}
+
+/// Checks that a project may list the secrets in a folder. The empty name means all folders.
+fn secrets_listing(folder: &str, access: &ProjectAccess) -> Result<Listing, MarathonError> {
+    if folder.is_empty() {
+        return Ok(Listing::Secrets(String::new()));
+    }
+    let start = format!("{}/", folder.trim_matches('/'));
+    if !access.scope().may_name_secret(&start) {
+        return Err(MarathonError::Forbidden(access.scope().refusal(&format!("the folder {folder}"))));
+    }
+    Ok(Listing::Secrets(start))
 }
 
 /// The releases of a project belong to the owner of its group.

@@ -26,12 +26,7 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Type
         Request::ListGroupApps { group, embed } => {
             Document::Apps { apps: apps(context, embed, below(context, &group)?) }
         }
-        Request::GetApp { id, embed } => {
-            let entry = find_service(context, &id, embed.pods_as_apps)?;
-            let embed = Embed { tasks: true, last_failure: true, ..of_apps(embed) };
-            let app = show::app(&id, entry, context, &show::locks(context.state), embed);
-            Document::App { app: Box::new(app) }
-        }
+        Request::GetApp { id, embed } => one_app(context, &id, embed)?,
         Request::GetGroup { id, version, embed } => {
             Document::Group(Box::new(group_views::group(context, &id, version.as_deref(), embed)?))
         }
@@ -87,6 +82,13 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Type
         }
     };
     Ok(TypedResponse::ok(document))
+}
+
+fn one_app(context: RequestContext<'_>, id: &str, embed: Embed) -> Result<Document, MarathonError> {
+    let entry = find_service(context, id, embed.pods_as_apps)?;
+    let embed = Embed { tasks: true, last_failure: true, ..of_apps(embed) };
+    let app = show::app(id, entry, context, &show::locks(context.state), embed);
+    Ok(Document::App { app: Box::new(app) })
 }
 
 /// The explanation of an app, with the tasks whose grace periods its change may wait for.
