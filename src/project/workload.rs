@@ -11,7 +11,7 @@ use mesita_definitions::{AppSpec, is_pod_document};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-/// The definition of an app or a pod, in canonical form.
+/// The definition of an app or a pod, in canonical form: without Marathon's legacy spellings.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Workload {
     /// An app of a Marathon file, or a service of a compose file.

@@ -35,6 +35,7 @@ impl Service {
     /// The service has no container.
     pub async fn log_mark(&self) -> Result<LogMark, ProjectError> {
         let lines = self.log(LogRange { tail: Some(MARK_LINES), ..LogRange::default() }).await?.lines;
+        // `read_log` has sorted the lines by time.
         let last = lines.last().and_then(|line| line.time);
         Ok(LogMark { since: last.map(|time| Timestamp::from_nanos(time.nanos() + 1)) })
     }
@@ -76,7 +77,8 @@ impl Service {
             let past = LogRange { since: mark.since, ..LogRange::default() };
             let mut monitor = Monitor::follow(&remote.engine, subjects, Some(past)).await?;
             loop {
-                match monitor.next().await?.ok_or(ProjectError::Removed)?.1 {
+                let (_, activity) = monitor.next().await?.ok_or(ProjectError::Removed)?;
+                match activity {
                     Activity::Wrote(lines) => {
                         let mut lines = lines.iter().map(|line| String::from_utf8_lossy(&line.text));
                         if let Some(line) = lines.find(|line| line.contains(text)) {

@@ -1,10 +1,10 @@
 //! The metadata of a copy, and the renames by which a copy changes its place. All functions block.
 //!
-//! Metadata counts only while its data directory exists. So the metadata of a place is written while that directory is
-//! absent, and one rename then brings files and metadata together.
-//!
 //! A *copy* is the files of a volume on this machine. Its [`Place`] has the data directory, and a private workspace with the
 //! metadata, which says which version of the volume the files are.
+//!
+//! Metadata counts only while its data directory exists. So the metadata of a place is written while that directory is
+//! absent, and one rename then brings files and metadata together.
 
 use std::fs::{self, File};
 use std::io;
@@ -43,7 +43,7 @@ impl Place {
     /// Whether the data directory exists.
     ///
     /// # Errors
-    /// The system does not say.
+    /// The status of the directory cannot be read.
     pub fn exists(&self) -> Result<bool> {
         exists(&self.data)
     }
@@ -130,15 +130,16 @@ impl Place {
         created.map_err(|error| failed("create", &self.data, error))
     }
 
-    /// Adds up the files.
+    /// The total size of the files, and their newest modification time.
     ///
     /// # Errors
-    /// One cannot be read, or the meter was cancelled.
+    /// A file cannot be read, or the meter was cancelled.
     pub fn contents(&self, meter: &ProgressMeter) -> Result<CopyContents> {
         let mut walk = Walk::new(&self.data);
         let mut bytes = 0;
         let mut newest = 0;
         meter.begin("counting", 0);
+        // The status of each file is enough, so the walk need not open regular files.
         while let Some(found) = walk.next(|_| false)? {
             meter.advance(found.bytes)?;
             bytes += found.bytes;

@@ -35,12 +35,13 @@ pub(crate) struct Entry {
     pub(crate) path: Vec<u8>,
     #[prost(enumeration = "FileKind", tag = "2")]
     pub(crate) kind: i32,
-    /// Of a regular file.
+    /// The length of a regular file, in bytes.
     #[prost(uint64, tag = "3")]
     pub(crate) size: u64,
     /// The text of a symbolic link, or the first path of a file with several links.
     #[prost(bytes = "vec", tag = "4")]
     pub(crate) target: Vec<u8>,
+    /// The `st_rdev` of a character or block device.
     #[prost(uint64, tag = "5")]
     pub(crate) device: u64,
     /// The permissions, with the bits setuid, setgid and sticky.
@@ -61,7 +62,9 @@ pub(crate) struct Entry {
     #[prost(bool, tag = "12")]
     pub(crate) is_sparse: bool,
     /// In the sender's record of what it has sent: the inode number and the ctime, or nothing if the content could change
-    /// without them. In a listing of the receiver: any byte if the file was read, so that its digests follow.
+    /// without them.
+    ///
+    /// In a listing of the receiver: not empty if the file was read, so that its digests follow.
     #[prost(bytes = "vec", tag = "13")]
     pub(crate) change_token: Vec<u8>,
 }
@@ -78,9 +81,9 @@ pub(crate) struct Attribute {
 impl Entry {
     /// Whether another entry describes the same file. It ignores nanoseconds, which some file systems do not store.
     pub(crate) fn matches(&self, other: &Self) -> bool {
-        let owner = |one: &Self| (one.mode, one.uid, one.gid, one.modified_seconds);
+        let status = |one: &Self| (one.mode, one.uid, one.gid, one.modified_seconds);
         self.can_become(other)
-            && (self.size, owner(self), &self.attributes) == (other.size, owner(other), &other.attributes)
+            && (self.size, status(self), &self.attributes) == (other.size, status(other), &other.attributes)
     }
 
     /// Whether the file can be changed into another one, without a removal.

@@ -18,8 +18,8 @@ use super::transfer_plan::{known_backup, refused};
 use crate::ClusterView;
 use crate::replicas::has_outdated_task;
 
-/// Those of some apps in which the dump of a volume may run. A node prefers a container that writes to the volume, and then one
-/// with a health check.
+/// The services among `apps` in which the dump of a volume may run. A node prefers a container that writes to the volume,
+/// and then one with a health check.
 pub(super) fn dump_candidates<'a>(apps: impl Iterator<Item = &'a AppSpec>, volume: &str) -> Vec<&'a AppSpec> {
     let is_service = |app: &&AppSpec| {
         app.pod.is_none()
@@ -30,6 +30,7 @@ pub(super) fn dump_candidates<'a>(apps: impl Iterator<Item = &'a AppSpec>, volum
     let mut services: Vec<&AppSpec> = apps.filter(is_service).collect();
     let best = services.iter().map(|app| rank(app)).max();
     services.retain(|app| Some(rank(app)) == best);
+    // Descending, because a node breaks a tie by the greatest container name.
     services.sort_by(|one, other| other.id().cmp(one.id()));
     services
 }
@@ -38,7 +39,7 @@ fn writes_to(app: &AppSpec, volume: &str) -> bool {
     app.written_volumes_of_instance(1).any(|name| name == volume)
 }
 
-/// Refuses a dump that a copy of its container could not load. If each dump is verified, that decides instead.
+/// Refuses a dump that a copy of its container could not load. A policy with `verify` passes, because it tries each load.
 pub(super) fn check_loadable(app: &AppSpec, policy: &BackupPolicy) -> Result<(), MarathonError> {
     let missing = app.parameters().find_map(|parameter| match parameter {
         Parameter::Device(_) | Parameter::CdiDevice(_) | Parameter::Gpus(_) => Some("devices"),

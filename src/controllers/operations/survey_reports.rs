@@ -1,4 +1,5 @@
-//! Merges what a machine has reported of one volume into the record of that volume. `copies` lists the states of copies.
+//! Merges what a machine has reported of one volume into the record of that volume.
+//! The module `copies` explains the states of a copy.
 //!
 //! A machine knows a copy by its *stamp*: an id, a generation that each move or restore raises, and the identity of the volume.
 //! Tasks get the *mounted* copy; the others are *set aside* under other names. [`merge_report`]
@@ -92,6 +93,7 @@ pub(super) fn merge_report(view: &dyn ClusterView, report: &VolumeReport<'_>, dr
         draft.update.placed_volumes.push(name.clone());
     }
     if has_lost_its_data {
+        // Backups of the new, empty volume must not rotate out those of the lost data.
         retain_backups(view, name, draft);
     }
 }
@@ -118,14 +120,14 @@ fn merge_copy(
 ) {
     let VolumeReport { name, machine, now, .. } = *report;
     let metadata = &found.metadata;
-    let mut incoming = transfer_of(view, name).into_iter().flat_map(|transfer| &transfer.volumes);
-    let is_destroyed = !found.is_set_aside
+    let is_being_destroyed = !found.is_set_aside
         && metadata.kind() == VolumeKind::Persistent
         && (record.current.is_none() || is_released_on(view, name, &machine.agent_id));
     let is_known = record.all_copies().any(|copy| is_copy(copy, found));
     // A transfer records its new copy itself.
+    let mut incoming = transfer_of(view, name).into_iter().flat_map(|transfer| &transfer.volumes);
     let is_arriving = incoming.any(|volume| volume.stamp.as_ref() == Some(&metadata.stamp));
-    if !is_known && (is_destroyed || is_arriving) {
+    if !is_known && (is_being_destroyed || is_arriving) {
         return;
     }
     // An entry has no stamp until its first report. It stands for the mounted copy of its machine.
@@ -178,7 +180,7 @@ fn merge_copy(
     known.contents = metadata.contents;
 }
 
-/// What a copy is that the cluster has no record of.
+/// The state for a copy that the cluster has no record of.
 fn state_of_unknown(
     view: &dyn ClusterView,
     record: &VolumeRecord,
@@ -188,9 +190,9 @@ fn state_of_unknown(
     let stamp = &found.metadata.stamp;
     let is_live = found.metadata.is_used && !found.metadata.is_outdated;
     let current = record.current.as_ref();
-    let may_be_newer = current
-        .and_then(|current| current.stamp.as_ref())
-        .is_none_or(|own| stamp.generation >= own.generation || stamp.identity != own.identity);
+    let may_be_newer = current.and_then(|current| current.stamp.as_ref()).is_none_or(|recorded| {
+        stamp.generation >= recorded.generation || stamp.identity != recorded.identity
+    });
     // No launch can succeed on it, and the service must not start on an empty volume instead.
     let blocks_launch = !found.is_set_aside
         && current.is_some_and(|current| {

@@ -75,18 +75,18 @@ impl<'a> PreparedRun<'a> {
         mut interrupt: impl AsyncFnMut(),
         relay_streams: impl AsyncFnOnce(Session) -> Result<Exit>,
     ) -> Result<RunOutcome> {
-        let release = Box::pin(self.prepared.send(&self.connection, self.lock.take())).await?;
+        let release_done = Box::pin(self.prepared.send(&self.connection, self.lock.take())).await?;
         let client = match self.connection.client() {
             Some(client) if !is_dry_run => client,
             _ => {
-                release.await?;
+                release_done.await?;
                 return Ok(RunOutcome::Ended(Exit::Ok));
             }
         };
-        let session = async {
+        let running = async {
             // `None` if the user has interrupted the wait.
             let created = tokio::select! {
-                created = release => Some(created),
+                created = release_done => Some(created),
                 () = interrupt() => None,
             };
             let exit = match created {
@@ -103,7 +103,8 @@ impl<'a> PreparedRun<'a> {
             exit.map(RunOutcome::Ended)
         };
         tokio::select! {
-            outcome = Box::pin(session) => outcome,
+            outcome = Box::pin(running) => outcome,
+            // The cluster may end the task unless this program holds its lease.
             never = self.task.hold(client) => match never {},
         }
     }
@@ -127,18 +128,19 @@ impl<'a> PreparedRun<'a> {
         // Until the start, Ctrl-C must reach this program, so the terminal stays as it is.
         let mut is_started = false;
         tokio::select! {
-            verdict = &mut start => match failure(verdict, task) {
+            verdict = &mut start => match start_failure(verdict, task) {
                 Some(StartFailure::OwnContainer(error)) => return Err(error),
                 Some(StartFailure::Other(error)) => return self.give_up(Err(error), client, interrupt()).await,
                 None => is_started = true,
             },
             Some(first) = session.output.next() => {
+                // Output shows that the container runs. Put the chunk back for `relay_streams`.
                 session = Session { output: stream::iter([first]).chain(session.output).boxed(), ..session };
             }
             () = interrupt() => return self.give_up(Ok(INTERRUPTED), client, interrupt()).await,
         }
         // A hook can fail after the first output.
-        let late_failure = async { failure(start.await, task) };
+        let late_failure = async { start_failure(start.await, task) };
         let exit = tokio::select! {
             exit = relay_streams(session) => exit?,
             Some(StartFailure::OwnContainer(error)) = late_failure, if !is_started => return Err(error),
@@ -167,7 +169,7 @@ impl<'a> PreparedRun<'a> {
 }
 
 /// Why the task has not started. `None` if it has.
-fn failure(verdict: Result<Verdict>, task: &OneOffTask) -> Option<StartFailure> {
+fn start_failure(verdict: Result<Verdict>, task: &OneOffTask) -> Option<StartFailure> {
     match verdict {
         Ok(Verdict::Succeeded) => None,
         Ok(Verdict::Superseded) => {

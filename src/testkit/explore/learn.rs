@@ -1,4 +1,7 @@
 //! Learns what is usual for a project, from runs without a fault.
+//!
+//! Each later *trial* runs the user's command under a fault, and is compared with this *baseline*. *Used data* is what earlier
+//! runs have left in the project. If the command or the `--invariant` fails on it, each trial begins with a reset to the checkpoint.
 
 use std::time::Duration;
 
@@ -55,16 +58,17 @@ impl Stack {
         reporter: &dyn Reporter,
     ) -> Result<Option<Run>, ProjectError> {
         let mut runs: Vec<Run> = Vec::new();
-        let mut used = UsedLinks::default();
+        let mut links = UsedLinks::default();
         self.baseline.is_repeatable = true;
         while runs.len() < LEARNING_RUNS {
+            // The total includes the run in `try_replays`.
             reporter.note(&format!("run {} of {} without a fault", runs.len() + 1, LEARNING_RUNS + 1));
             let is_on_used_data = !runs.is_empty() && self.baseline.is_repeatable;
             if !runs.is_empty() && !is_on_used_data {
                 self.reset(checkpoint).await?;
             }
             let limit = if is_on_used_data { self.generous_limit(runs[0].took) } else { FIRST_RUN_TIMEOUT };
-            let run = Box::pin(self.counted_run(&options.command, limit, &mut used)).await?;
+            let run = Box::pin(self.counted_run(&options.command, limit, &mut links)).await?;
             if is_on_used_data && !run.has_passed() {
                 self.baseline.is_repeatable = false;
                 continue;
@@ -73,7 +77,7 @@ impl Stack {
             if runs.is_empty() {
                 // A test in a container reaches the copy by the names of its services.
                 self.baseline.services = self.running_tasks().await?.into_values().collect();
-                if !used.all.iter().any(|link| self.baseline.is_of_test(link)) {
+                if !links.all.iter().any(|link| self.baseline.is_of_test(link)) {
                     self.check_reached(&run, reporter)?;
                 }
                 self.time_invariant(options).await?;
@@ -81,7 +85,7 @@ impl Stack {
             runs.push(run);
         }
         self.baseline.services = self.running_tasks().await?.into_values().collect();
-        self.baseline.learn(&runs, &used);
+        self.baseline.learn(&runs, &links);
         let mut last_run = None;
         if self.baseline.is_repeatable {
             reporter.note("last run without a fault, after mesita has repeated the requests that only read");
@@ -128,7 +132,7 @@ impl Stack {
         &mut self,
         command: &[String],
         limit: Duration,
-        used: &mut UsedLinks,
+        links: &mut UsedLinks,
     ) -> Result<Run, ProjectError> {
         self.empty_trial_folder()?;
         let mut counter = LinkCounter::start(&self.project).await?;
@@ -140,8 +144,8 @@ impl Stack {
         tokio::time::sleep(BACKGROUND_TIME).await;
         counter.stop().await?;
         let all = counter.read().await?;
-        used.background.extend(growth(&at_end, &all).into_keys());
-        used.all.extend(all.into_keys());
+        links.background.extend(growth(&at_end, &all).into_keys());
+        links.all.extend(all.into_keys());
         Ok(run)
     }
 
@@ -186,7 +190,8 @@ impl Stack {
         self.run_with_invariant(options).await
     }
 
-    /// Returns the run of the command if both pass. Notes whether the command has.
+    /// Runs the command and then the invariant, and returns the command's run if both pass.
+    /// Sets `is_repeatable` by the command alone.
     async fn run_with_invariant(&mut self, options: &ExploreOptions) -> Result<Option<Run>, ProjectError> {
         self.empty_trial_folder()?;
         let limit = self.generous_limit(self.baseline.command_time);

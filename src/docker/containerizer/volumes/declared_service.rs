@@ -1,9 +1,9 @@
 //! Describes the container that a service would get today, without creating it.
 //!
+//! A restore needs the description for the temporary container that loads a dump, such as the output of `pg_dump`.
+//!
 //! A new machine has no container to copy, and the settings in a dump may have a password that no client has any more. So the
 //! leader sends the service's task, and this module takes the steps of a launch that come before the networks.
-//!
-//! A restore needs the description for the temporary container that loads a dump, such as the output of `pg_dump`.
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError, Weak};
@@ -87,6 +87,7 @@ impl Shared {
         }
         let checked = policy::check(&spec, std::mem::take(&mut plan.guarded), &self.config).await;
         let (mut binds, _) = checked.map_err(LaunchFailure::start)?;
+        // A kept container outlives its task. Its copy gets the sandbox only if the task fetches files.
         if spec.kept().is_some() && spec.command.uris.is_empty() {
             binds.retain(|bind| bind.target != SANDBOX_PATH);
         }
@@ -126,13 +127,13 @@ fn as_inspected(
     image: ImageInspect,
 ) -> serde_json::Result<ContainerInspectResponse> {
     let mut config: ContainerConfig = serde_json::from_value(serde_json::to_value(plan.body)?)?;
-    let of_image = image.config.unwrap_or_default();
+    let image_config = image.config.unwrap_or_default();
     if config.entrypoint.as_ref().is_none_or(Vec::is_empty) {
-        config.cmd = config.cmd.or(of_image.cmd);
+        config.cmd = config.cmd.or(image_config.cmd);
     }
-    config.entrypoint = config.entrypoint.or(of_image.entrypoint);
+    config.entrypoint = config.entrypoint.or(image_config.entrypoint);
     if config.healthcheck.as_ref().and_then(|check| check.test.as_ref()).is_none_or(Vec::is_empty) {
-        config.healthcheck = of_image.healthcheck;
+        config.healthcheck = image_config.healthcheck;
     }
     let mut mounts = Vec::new();
     for Bind { source, target, is_read_only, .. } in binds {

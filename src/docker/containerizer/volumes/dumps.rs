@@ -1,9 +1,9 @@
 //! Takes the dump of a running service, and turns it into the files of a volume again.
 //!
-//! A copy of the container loads the dump, so clients never see a half-filled database, and a failure replaces nothing. It has
-//! the service's settings of today (`declared_service`), and the command with which the archive was written (`dump_files`).
+//! A *dump* is the output of a command such as `pg_dump`. A *scratch* container is a copy of the service's, without a network.
 //!
-//! A *dump* is the output of a command such as `pg_dump`. The copy of the container is called *scratch*, and has no network.
+//! A scratch container loads the dump, so clients never see a half-filled database, and a failure replaces nothing. It has
+//! the service's settings of today (`declared_service`), and the command with which the archive was written (`dump_files`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -56,7 +56,8 @@ impl EngineVolumes {
     /// The name of the file with the output of the command, in the directory of a dump.
     pub const DUMP_OUTPUT: &str = "output";
 
-    /// Runs the dump command in the service of a volume, and sends its output to `output`. Writes the rest into `directory`.
+    /// Runs the dump command in the service of a volume, and sends its output to `output`. Saves the container's settings and
+    /// the commands in `directory`.
     ///
     /// # Errors
     /// The service does not run, or the command fails. The output so far has no value then.
@@ -91,7 +92,8 @@ impl EngineVolumes {
     }
 
     /// Starts the service as [`Self::try_service`] does on an empty volume, and loads a dump. A second container must then start
-    /// on that volume, and pass the check. Both are gone after a success.
+    /// on that volume, and pass the check. Both are gone after a success; after a failure, the caller must remove the container.
+    /// `masters` may supply an image that this machine lacks.
     ///
     /// # Errors
     /// The service does not work, a command fails, or the engine does not answer.
@@ -146,6 +148,7 @@ impl EngineVolumes {
         if settings.mounts.iter().flatten().all(|mount| mount.name.as_deref() != Some(load.volume)) {
             return Err(TransferError::lasting("the dump of another volume needs this service; deploy it"));
         }
+        // Use the name of the image: its id cannot be pulled.
         settings.image = settings.config.as_ref().and_then(|config| config.image.clone());
         self.get_image(settings.image.as_deref().unwrap_or_default(), masters).await
     }
@@ -169,10 +172,10 @@ impl EngineVolumes {
                 .await?;
         let streams = Streams { stdin: Some(Box::new(tokio::fs::File::from(input))), stdout: None };
         let loading = run(client, name, shell_with_pipefail(command), streams);
-        let late = |_| {
+        let timed_out = |_| {
             Ok(CommandOutcome::Failed(format!("a timeout after {} hours", LOAD_TIMEOUT.as_secs() / 3_600)))
         };
-        let outcome = tokio::time::timeout(LOAD_TIMEOUT, loading).await.unwrap_or_else(late);
+        let outcome = tokio::time::timeout(LOAD_TIMEOUT, loading).await.unwrap_or_else(timed_out);
         if let Err(failure) = scratch.judge("the load", outcome).await {
             return Err(TransferError::lasting(format!(
                 "{failure}. `mesita volume restore {volume}` and `volume verify` take another command with --load"
