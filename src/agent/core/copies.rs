@@ -165,7 +165,7 @@ impl LocalCopies {
 
 fn lacks(which: &str, name: &str) -> TransferError {
     TransferError::lasting(format!(
-        "the machine does not have {which} copy of the volume {name}; `mesita volume copies {name}` lists thecopies"
+        "the machine does not have {which} copy of the volume {name}; `mesita volume copies {name}` lists the copies"
     ))
 }
 

@@ -210,12 +210,14 @@ impl VolumeRecord {
         }
     }
 
-    /// The command that ends a [`Self::conflict`], if no copy is left to choose and the volume has a backup.
+    /// The command that ends a [`Self::conflict`], if no copy is left to choose. Its backups may be in the record of
+    /// another volume, so only that command knows whether one is within reach.
     #[must_use]
     pub fn restore_advice(&self) -> Option<&'static str> {
-        let has_backup = self.backups.iter().any(|one| !one.is_of_old_copy && !one.is_of_earlier_volume);
-        if self.has(CopyState::Missing) && self.copies.is_empty() && has_backup {
-            return Some("`mesita volume restore --lost` starts from a backup");
+        if self.has(CopyState::Missing) && self.copies.is_empty() {
+            return Some(
+                "`mesita volume restore --lost` starts from a backup, or says what else can be done",
+            );
         }
         None
     }

@@ -279,15 +279,7 @@ pub(super) fn remove_backup(
             "a restore or a verification reads the backup {number}; wait for its end"
         )));
     }
-    let record = draft.volume(view.records(), owning_volume(backup));
-    // By removing the last large backup, the operator accepts that the later ones are much smaller.
-    if record.size_drops().iter().any(|drop| drop.before.number == number) {
-        for later in record.backups.iter_mut().filter(|one| one.number > number) {
-            if later.previous_bytes == Some(backup.bytes) {
-                later.previous_bytes = None;
-            }
-        }
-    }
+    end_size_drops(draft.volume(view.records(), owning_volume(backup)), backup);
     delete_backup(view, backup.clone(), &mut draft, now);
     let warning = match cleaning_agent(view, &deletion_order(&backup.file)) {
         Some(_) => None,
@@ -296,6 +288,26 @@ pub(super) fn remove_backup(
         }
     };
     Ok((OperationAnswer::Accepted { warning }, draft))
+}
+
+/// Follows the removal of a backup on either side of a drop in size.
+fn end_size_drops(record: &mut VolumeRecord, removed: &Backup) {
+    let drops = record.size_drops().into_iter().map(|drop| (drop.before.number, drop.after.number));
+    for (before, after) in drops.collect::<Vec<_>>() {
+        for backup in &mut record.backups {
+            // By removing the large backup, the operator accepts the small ones.
+            let is_compared =
+                (before..=after).contains(&backup.number) && backup.previous_bytes == Some(removed.bytes);
+            if removed.number == before && is_compared {
+                backup.previous_bytes = None;
+            }
+            // The small backup has kept the large one from expiring. That now stays as a backup by hand does.
+            if removed.number == after && backup.number == before {
+                backup.is_scheduled = false;
+                backup.schedule = None;
+            }
+        }
+    }
 }
 
 /// The numbers of the backups whose archives are being removed.

@@ -222,6 +222,22 @@ fn each_loss_of_data_needs_its_own_decision() {
 }
 
 #[test]
+fn the_removal_of_one_backup_lets_no_other_large_one_expire() {
+    for (index, kept) in [(0, [9_000_000, 200].as_slice()), (1, &[9_000_000, 9_000_000, 200])] {
+        let mut disks = emptied();
+        for fault in [of_size::<9_000_000>, of_size::<200>] {
+            disks.fault = fault;
+            disks.run(30);
+        }
+        assert_eq!(backup_sizes(&mut disks), [9_000_000, 200, 9_000_000, 200]);
+        let number = disks.listed("backups")[index]["number"].as_u64().expect("a number");
+        disks.nodes.ask(&OperationRequest::RemoveBackup(number)).expect("removed");
+        disks.run(20);
+        assert_eq!(backup_sizes(&mut disks), kept);
+    }
+}
+
+#[test]
 fn a_volume_that_is_emptied_again_and_again_keeps_a_limited_number_of_backups() {
     let mut disks = emptied();
     for fault in [of_size::<7_000_000>, of_size::<200>].repeat(14) {
