@@ -68,6 +68,8 @@ fn a_misspelt_service_is_refused_also_if_the_project_is_named() {
     }
     assert_eq!(container(&shop, "web").expect("a container")["State"]["Status"], "running");
     expect_line(&shop, &format!("{named}rm -f idle"), "No stopped containers");
+    let (has_succeeded, lines) = compose(&shop, &format!("{named}stop idle wbe"));
+    assert!(!has_succeeded && lines.contains("no such service: wbe"), "{lines}");
 }
 
 #[test]

@@ -86,14 +86,18 @@ impl Context {
         }
     }
 
-    /// Refuses the name of a service without containers, unless the compose files have it. [`Context::project_or_name`] leaves
+    /// Refuses the name of a service without containers, if the compose files lack it. [`Context::project_or_name`] leaves
     /// names unchecked if it does without the files.
     pub(super) fn check_defined(&self, name: &str) -> Result<()> {
         let request = self.request(&[name.to_owned()])?;
-        // The project's name is enough for the command, so files that are missing or have mistakes just define no service.
-        if reader::load(&request, &DiskFiles).is_err() {
+        if reader::load(&request, &DiskFiles).is_ok() {
+            return Ok(());
+        }
+        if reader::load(&self.request(&[])?, &DiskFiles).is_ok() {
             return Err(ClientError::new(format!("no such service: {name}")));
         }
+        // Without files, a misspelt name looks like that of a service which a script has removed before.
+        self.printer.warning(&format!("the project has no container of a service {name}"));
         Ok(())
     }
 

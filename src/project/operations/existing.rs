@@ -115,9 +115,9 @@ impl<'a> ExistingProject<'a> {
         }
     }
 
-    /// The first of the `named` services that neither the files nor the cluster nor a container knows.
-    pub fn unknown_service(&self, named: &[String]) -> Option<String> {
-        unknown_service(self.selected(named), &self.graph, &self.known_containers)
+    /// Those of the `named` services that neither the files nor the cluster nor a container knows.
+    pub fn unknown_services(&self, named: &[String]) -> Vec<String> {
+        unknown_services(self.selected(named), &self.graph, &self.known_containers)
     }
 
     /// The containers of these services, without those of one-off tasks.
@@ -267,14 +267,14 @@ impl<'a> ExistingProject<'a> {
     }
 }
 
-fn unknown_service(
+fn unknown_services(
     selected: BTreeSet<String>,
     graph: &ServiceGraph,
     containers: &[KnownContainer],
-) -> Option<String> {
+) -> Vec<String> {
     let mut known = graph.services();
     known.extend(containers.iter().map(|container| container.service.clone()));
-    selected.into_iter().find(|name| !known.contains(name))
+    selected.into_iter().filter(|name| !known.contains(name)).collect()
 }
 
 /// The search for the cluster of a project.
@@ -359,8 +359,8 @@ mod tests {
             is_running: true,
             is_one_off: true,
         }];
-        let unknown = |names: [&str; 2]| unknown_service(names.map(str::to_owned).into(), &graph, &one_off);
-        assert_eq!(unknown(["web", "job"]), None);
-        assert_eq!(unknown(["web", "wbe"]).as_deref(), Some("wbe"));
+        let unknown = |names: [&str; 2]| unknown_services(names.map(str::to_owned).into(), &graph, &one_off);
+        assert_eq!(unknown(["web", "job"]), [""; 0]);
+        assert_eq!(unknown(["web", "wbe"]), ["wbe"]);
     }
 }

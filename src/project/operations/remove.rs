@@ -71,13 +71,13 @@ pub async fn remove(
         session.reporter.note(&format!("{} has none of these services", existing.project.title()));
         return Ok(());
     }
-    if let Some(unknown) = existing.unknown_service(&options.services) {
-        let problem = format!("no such service: {unknown}");
+    for unknown in existing.unknown_services(&options.services) {
         // The name may be why the files were not used. Without them, the volumes of all services would go.
         if options.removes_volumes && existing.files.is_none() {
-            return Err(ClientError::new(problem));
+            return Err(ClientError::new(format!("no such service: {unknown}"))
+                .hint("if the compose files have it, name them with -f"));
         }
-        session.reporter.warning(&problem);
+        session.reporter.warning(&format!("the project has no container of a service {unknown}"));
     }
     let mut services = existing.graph.with_dependents(named, |_| true);
     if options.removes_orphans {

@@ -32,7 +32,7 @@ impl Context {
     /// Like [`Context::existing`], but refuses a misspelt service, for which the command would do nothing and succeed.
     pub(super) async fn existing_with(&self, named: &[String]) -> Result<ExistingProject<'_>> {
         let existing = self.existing(named).await?;
-        if let Some(name) = existing.unknown_service(named) {
+        for name in existing.unknown_services(named) {
             self.check_defined(&name)?;
         }
         Ok(existing)
