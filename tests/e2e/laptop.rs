@@ -281,6 +281,8 @@ fn without_files_a_plain_service_with_a_number_is_not_taken_for_a_replica() {
     shop.save(&json!({ "services": { "db-1": shop.service(SLEEP, json!({})) } }));
     shop.says(&["compose", "up", "-d"]);
     assert_eq!(shop.says(&["compose", "-p", &shop.name, "ps", "--quiet", "db"]), "");
-    shop.says(&["compose", "-p", &shop.name, "stop", "db"]);
+    let stopped = shop.run(&["compose", "-p", &shop.name, "stop", "db"]);
+    assert!(!stopped.status.success());
+    assert!(String::from_utf8_lossy(&stopped.stderr).contains("no such service: db"), "{stopped:?}");
     assert_eq!(shop.containers("db-1").len(), 1);
 }
