@@ -39,4 +39,5 @@ pub use explain::Explanation;
 pub use frameworks::{Capabilities, FrameworkSpec};
 pub use metrics::AllocatorMetrics;
 pub use offer_constraints::{AgentAttributes, OfferConstraints, OfferConstraintsError};
+pub use pattern::PatternError;
 pub use state::{Allocator, Config, Grant};

@@ -11,7 +11,7 @@ use mesita_api::v1::scheduler;
 use mesita_api::v1::scheduler::attribute_constraint::{predicate, selector};
 use mesita_base::id::Role;
 
-use super::pattern::Pattern;
+use super::pattern::{Pattern, PatternError};
 
 /// Maximum number of constraints of a framework, because the allocator checks them for each agent.
 const MAX_CONSTRAINTS: usize = 1_000;
@@ -47,7 +47,7 @@ impl From<&v1::AgentInfo> for AgentAttributes {
 }
 
 /// Offer constraints break a rule.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum OfferConstraintsError {
     /// A role has no groups.
     #[error("'offer_constraints' have no groups for the role {0}; leave out roles without constraints")]
@@ -69,7 +69,7 @@ pub enum OfferConstraintsError {
     NoPredicate(String),
     /// A regular expression is malformed or too costly.
     #[error("'offer_constraints' for the role {0}: {1}")]
-    Pattern(String, String),
+    Pattern(String, PatternError),
     /// There are too many constraints or regular expressions.
     #[error(
         "'offer_constraints' have {0} constraints, {1} of them with regular expressions; at most {constraints} and \
@@ -227,7 +227,7 @@ impl Selector {
 }
 
 impl Predicate {
-    fn parse(message: &predicate::Predicate) -> Result<Self, String> {
+    fn parse(message: &predicate::Predicate) -> Result<Self, PatternError> {
         Ok(match message {
             predicate::Predicate::Exists(_) => Self::Exists,
             predicate::Predicate::NotExists(_) => Self::NotExists,

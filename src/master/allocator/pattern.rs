@@ -8,6 +8,27 @@ const COMPILED_BYTES: usize = 32 * 1024;
 /// Bytes that the search in one expression can use to become faster.
 const CACHE_BYTES: usize = 64 * 1024;
 
+/// Why a regular expression cannot be used.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum PatternError {
+    /// It needs too much memory.
+    #[error("{expression:?} takes more than {limit} bytes when it is compiled; use fewer repetitions")]
+    TooLarge {
+        /// The expression as the scheduler sent it.
+        expression: String,
+        /// The bytes that it may take.
+        limit: usize,
+    },
+    /// Its syntax is wrong.
+    #[error("{expression:?} is not a regular expression: {error}")]
+    Malformed {
+        /// The expression as the scheduler sent it.
+        expression: String,
+        /// What the parser says.
+        error: regex::Error,
+    },
+}
+
 /// A regular expression that matches whole values only.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
@@ -16,17 +37,17 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles an expression. The error is text for users.
-    pub(super) fn new(expression: &str) -> Result<Self, String> {
+    /// Compiles an expression.
+    pub(super) fn new(expression: &str) -> Result<Self, PatternError> {
         let ascii = with_ascii_classes(expression);
         let compile = |pattern: &str| {
             let compiled =
                 RegexBuilder::new(pattern).size_limit(COMPILED_BYTES).dfa_size_limit(CACHE_BYTES).build();
             compiled.map_err(|error| match error {
-                regex::Error::CompiledTooBig(limit) => format!(
-                    "{expression:?} takes more than {limit} bytes when it is compiled; use fewer repetitions"
-                ),
-                error => format!("{expression:?} is not a regular expression: {error}"),
+                regex::Error::CompiledTooBig(limit) => {
+                    PatternError::TooLarge { expression: expression.to_owned(), limit }
+                }
+                error => PatternError::Malformed { expression: expression.to_owned(), error },
             })
         };
         // The expression must be valid by itself: a stray parenthesis could otherwise close the group below.
@@ -96,11 +117,11 @@ mod tests {
     #[test]
     fn invalid_and_costly_expressions_are_refused() {
         for invalid in ["(", ")", "a)|(b", "*", r"\"] {
-            let problem = Pattern::new(invalid).expect_err(invalid);
+            let problem = Pattern::new(invalid).expect_err(invalid).to_string();
             assert!(problem.contains("is not a regular expression"), "{problem}");
         }
         for costly in ["(((a{50}){50}){50}){50}", "(?:x{1,1000}){1,1000}"] {
-            let problem = Pattern::new(costly).expect_err(costly);
+            let problem = Pattern::new(costly).expect_err(costly).to_string();
             assert!(problem.contains("fewer repetitions"), "{problem}");
         }
         assert!(Pattern::new(&"a".repeat(100)).is_ok());

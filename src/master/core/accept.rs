@@ -16,6 +16,21 @@ use super::operations::OfferedResources;
 use super::state::Master;
 use super::wire;
 
+/// Why an ACCEPT cannot use the offers that it names.
+#[derive(Debug, thiserror::Error)]
+enum OfferError {
+    #[error("No offers specified")]
+    NoOffers,
+    #[error("Duplicate offer {offer_id} in offer list")]
+    Duplicate { offer_id: OfferId },
+    #[error("Offer {offer_id} is no longer valid")]
+    NoLongerValid { offer_id: OfferId },
+    #[error("Offers {first} and {offer_id} are of different agents")]
+    DifferentAgents { first: OfferId, offer_id: OfferId },
+    #[error("Offers {first} and {offer_id} are of different roles")]
+    DifferentRoles { first: OfferId, offer_id: OfferId },
+}
+
 impl Master {
     pub(super) fn accept(
         &mut self,
@@ -32,7 +47,7 @@ impl Master {
                     self.take_back(offer_id, None, now);
                 }
             }
-            self.reject_operations(framework_id, &accept.operations, &problem, now, effects);
+            self.reject_operations(framework_id, &accept.operations, &problem.to_string(), now, effects);
             return;
         }
         let Some(mut offered) = self.combine_offers(&offer_ids) else { return };
@@ -63,24 +78,30 @@ impl Master {
 
     /// Checks that all offers are valid, belong to this framework, and share one role and one agent, and that none is
     /// listed twice.
-    fn check_offers(&self, framework_id: &FrameworkId, offer_ids: &[OfferId]) -> Result<(), String> {
-        let Some(first) = offer_ids.first() else { return Err("No offers specified".to_owned()) };
+    fn check_offers(&self, framework_id: &FrameworkId, offer_ids: &[OfferId]) -> Result<(), OfferError> {
+        let Some(first) = offer_ids.first() else { return Err(OfferError::NoOffers) };
         let mut seen = BTreeSet::new();
         let mut shared: Option<(&AgentId, &Role)> = None;
         for offer_id in offer_ids {
             if !seen.insert(offer_id) {
-                return Err(format!("Duplicate offer {offer_id} in offer list"));
+                return Err(OfferError::Duplicate { offer_id: offer_id.clone() });
             }
             let Some(offer) = self.offers.get(offer_id).filter(|offer| &offer.framework_id == framework_id)
             else {
-                return Err(format!("Offer {offer_id} is no longer valid"));
+                return Err(OfferError::NoLongerValid { offer_id: offer_id.clone() });
             };
             match shared {
                 Some((agent_id, _)) if agent_id != &offer.agent_id => {
-                    return Err(format!("Offers {first} and {offer_id} are of different agents"));
+                    return Err(OfferError::DifferentAgents {
+                        first: first.clone(),
+                        offer_id: offer_id.clone(),
+                    });
                 }
                 Some((_, role)) if role != &offer.role => {
-                    return Err(format!("Offers {first} and {offer_id} are of different roles"));
+                    return Err(OfferError::DifferentRoles {
+                        first: first.clone(),
+                        offer_id: offer_id.clone(),
+                    });
                 }
                 _ => shared = Some((&offer.agent_id, &offer.role)),
             }

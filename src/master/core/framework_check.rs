@@ -3,55 +3,89 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mesita_api::resources::{Resources, roles};
+use mesita_api::resources::{ResourceError, Resources, roles};
 use mesita_api::v1;
 use mesita_base::id::Role;
 use prost::Message as _;
 
-use crate::allocator::{Capabilities, OfferConstraints};
+use crate::allocator::{Capabilities, OfferConstraints, OfferConstraintsError};
 
 /// Maximum size of a FrameworkInfo. The registry stores it, and the master sends it to agents with every task.
 const MAX_INFO_BYTES: usize = 64 * 1024;
 
+/// Why a FrameworkInfo, or a setting that comes with it, is not valid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FrameworkError {
+    #[error("the FrameworkInfo has {bytes} bytes, more than {MAX_INFO_BYTES}; keep labels and names short")]
+    TooLarge { bytes: usize },
+    #[error("a framework with MULTI_ROLE sets 'roles', not 'role'")]
+    RoleWithMultiRole,
+    #[error("'roles' has duplicates")]
+    DuplicateRoles,
+    #[error("only a framework with MULTI_ROLE sets 'roles'")]
+    RolesWithoutMultiRole,
+    #[error("the framework id {problem}")]
+    InvalidId { problem: IdError },
+    #[error("failover_timeout {timeout} is not a duration; give seconds, at most {MAX_TIMEOUT_SECONDS}")]
+    InvalidFailoverTimeout { timeout: f64 },
+    #[error("the suppressed role {other:?} is not among the framework's roles")]
+    ForeignSuppressedRole { other: String },
+    #[error("'offer_constraints' name the role {role}, which is not among the framework's roles")]
+    ForeignConstrainedRole { role: Role },
+    #[error("offer_filters of the role {role:?} have an empty set of quantities")]
+    EmptyQuantities { role: String },
+    #[error(transparent)]
+    RoleOrQuantity(#[from] ResourceError),
+    #[error(transparent)]
+    Constraints(#[from] OfferConstraintsError),
+}
+
+/// Why an id is not valid. The text is the end of a sentence about the id.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum IdError {
+    #[error("must not be empty")]
+    Empty,
+    #[error("has {bytes} bytes, more than 255")]
+    TooLong { bytes: usize },
+    #[error("{id:?} contains a slash or a control character, or is `.` or `..`")]
+    NoFileName { id: String },
+}
+
 /// Checks a FrameworkInfo and the suppressed roles of the same call.
-pub(super) fn check(info: &v1::FrameworkInfo, suppressed: &[String]) -> Result<(), String> {
+pub(super) fn check(info: &v1::FrameworkInfo, suppressed: &[String]) -> Result<(), FrameworkError> {
     let bytes = info.encoded_len();
     if bytes > MAX_INFO_BYTES {
-        return Err(format!(
-            "the FrameworkInfo has {bytes} bytes, more than {MAX_INFO_BYTES}; keep labels and names short"
-        ));
+        return Err(FrameworkError::TooLarge { bytes });
     }
     let capabilities = Capabilities::from(info.capabilities.as_slice());
     if capabilities.multi_role {
         if info.role.is_some() {
-            return Err("a framework with MULTI_ROLE sets 'roles', not 'role'".to_owned());
+            return Err(FrameworkError::RoleWithMultiRole);
         }
         let distinct: BTreeSet<&String> = info.roles.iter().collect();
         if distinct.len() < info.roles.len() {
-            return Err("'roles' has duplicates".to_owned());
+            return Err(FrameworkError::DuplicateRoles);
         }
     } else if !info.roles.is_empty() {
-        return Err("only a framework with MULTI_ROLE sets 'roles'".to_owned());
+        return Err(FrameworkError::RolesWithoutMultiRole);
     }
     for role in roles_of(info) {
-        roles::check(role.as_str()).map_err(|error| error.to_string())?;
+        roles::check(role.as_str())?;
     }
     if let Some(id) = info.id.as_ref().filter(|id| !id.value.is_empty()) {
-        check_id(&id.value).map_err(|problem| format!("the framework id {problem}"))?;
+        check_id(&id.value).map_err(|problem| FrameworkError::InvalidId { problem })?;
     }
     let timeout = info.failover_timeout.unwrap_or(0.0);
     if timeout.is_nan()
         || Duration::try_from_secs_f64(timeout.abs()).is_err()
         || timeout.abs() > MAX_TIMEOUT_SECONDS
     {
-        return Err(format!(
-            "failover_timeout {timeout} is not a duration; give seconds, at most {MAX_TIMEOUT_SECONDS}"
-        ));
+        return Err(FrameworkError::InvalidFailoverTimeout { timeout });
     }
     minimums(info).map(drop)?;
     let own = roles_of(info);
     if let Some(other) = suppressed.iter().find(|role| !own.contains(role.as_str())) {
-        return Err(format!("the suppressed role {other:?} is not among the framework's roles"));
+        return Err(FrameworkError::ForeignSuppressedRole { other: other.clone() });
     }
     Ok(())
 }
@@ -60,15 +94,13 @@ pub(super) fn check(info: &v1::FrameworkInfo, suppressed: &[String]) -> Result<(
 pub(super) fn constraints(
     info: &v1::FrameworkInfo,
     constraints: Option<&v1::scheduler::OfferConstraints>,
-) -> Result<OfferConstraints, String> {
+) -> Result<OfferConstraints, FrameworkError> {
     let Some(constraints) = constraints else { return Ok(OfferConstraints::default()) };
-    let constraints = OfferConstraints::parse(constraints).map_err(|error| error.to_string())?;
+    let constraints = OfferConstraints::parse(constraints)?;
     let own = roles_of(info);
     let foreign = constraints.roles().find(|role| !own.contains(*role)).cloned();
     match foreign {
-        Some(role) => {
-            Err(format!("'offer_constraints' name the role {role}, which is not among the framework's roles"))
-        }
+        Some(role) => Err(FrameworkError::ForeignConstrainedRole { role }),
         None => Ok(constraints),
     }
 }
@@ -78,15 +110,15 @@ const MAX_TIMEOUT_SECONDS: f64 = 9_223_372_036.0;
 
 /// An id that may become part of a path: at most 255 bytes, no control characters, no slashes, not
 /// `.` or `..`.
-pub(super) fn check_id(id: &str) -> Result<(), String> {
+pub(super) fn check_id(id: &str) -> Result<(), IdError> {
     if id.is_empty() {
-        return Err("must not be empty".to_owned());
+        return Err(IdError::Empty);
     }
     if id.len() > 255 {
-        return Err(format!("has {} bytes, more than 255", id.len()));
+        return Err(IdError::TooLong { bytes: id.len() });
     }
     if matches!(id, "." | "..") || id.contains(['/', '\\']) || id.chars().any(char::is_control) {
-        return Err(format!("{id:?} contains a slash or a control character, or is `.` or `..`"));
+        return Err(IdError::NoFileName { id: id.to_owned() });
     }
     Ok(())
 }
@@ -100,21 +132,21 @@ pub(super) fn roles_of(info: &v1::FrameworkInfo) -> BTreeSet<Role> {
 }
 
 /// For each role, the alternatives for `min_allocatable_resources`: an offer must contain at least one of them.
-pub(super) fn minimums(info: &v1::FrameworkInfo) -> Result<BTreeMap<Role, Vec<Resources>>, String> {
+pub(super) fn minimums(info: &v1::FrameworkInfo) -> Result<BTreeMap<Role, Vec<Resources>>, FrameworkError> {
     let mut minimums = BTreeMap::new();
     for (role, filters) in &info.offer_filters {
         let Some(min) = &filters.min_allocatable_resources else { continue };
         let mut alternatives = Vec::new();
         for quantities in &min.quantities {
             if quantities.quantities.is_empty() {
-                return Err(format!("offer_filters of the role {role:?} have an empty set of quantities"));
+                return Err(FrameworkError::EmptyQuantities { role: role.clone() });
             }
             let text: Vec<String> = quantities
                 .quantities
                 .iter()
                 .map(|(name, scalar)| format!("{name}:{}", scalar.value))
                 .collect();
-            alternatives.push(Resources::parse(&text.join(";")).map_err(|error| error.to_string())?);
+            alternatives.push(Resources::parse(&text.join(";"))?);
         }
         minimums.insert(Role::new(role), alternatives);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesita_api::agent_protocol::{self, to_agent};
-use mesita_api::resources::Resources;
+use mesita_api::resources::{ResourceError, Resources};
 use mesita_base::id::AgentId;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
@@ -20,16 +20,27 @@ use super::state::Master;
 use super::wire::{self, Registration};
 use crate::allocator::AgentAttributes;
 
+/// Why the master refuses an agent, whatever its id.
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error("{MACHINE_IS_DOWN}")]
+    MachineDown,
+    #[error("the agent has no hostname")]
+    NoHostname,
+    #[error("the agent's resources are not valid: {error}")]
+    InvalidResources { error: ResourceError },
+}
+
 impl Master {
-    fn check_registration(&self, registration: &Registration) -> Result<(), String> {
+    fn check_registration(&self, registration: &Registration) -> Result<(), RegistrationError> {
         if self.maintenance.is_down(&registration.info) {
-            return Err(MACHINE_IS_DOWN.to_owned());
+            return Err(RegistrationError::MachineDown);
         }
         if registration.info.hostname.is_empty() {
-            return Err("the agent has no hostname".to_owned());
+            return Err(RegistrationError::NoHostname);
         }
         let total = Resources::from_wire(&registration.info.resources).and_then(|_| registration.total());
-        total.map(drop).map_err(|error| format!("the agent's resources are not valid: {error}"))
+        total.map(drop).map_err(|error| RegistrationError::InvalidResources { error })
     }
 
     fn refuse_agent(&mut self, link: LinkId, reason: String, effects: &mut Vec<Effect>) {
@@ -51,7 +62,7 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         if let Err(problem) = self.check_registration(&registration) {
-            return self.refuse_agent(link, problem, effects);
+            return self.refuse_agent(link, problem.to_string(), effects);
         }
         // An agent of another node is a different agent, even at the same address.
         let may_be = |id: &AgentId| self.ownership_problem(link, id).is_none();
@@ -86,7 +97,7 @@ impl Master {
             return self.refuse_agent(link, "re-registration without an id".to_owned(), effects);
         };
         if let Err(problem) = self.check_registration(&registration) {
-            return self.refuse_agent(link, problem, effects);
+            return self.refuse_agent(link, problem.to_string(), effects);
         }
         #[cfg(planted)]
         if planted::has(Bug::ResurrectGone) {

@@ -19,6 +19,17 @@ use super::io::{Effect, ReplyId};
 use super::state::Master;
 use crate::allocator::Allocator;
 
+/// Why valid quota is set only with `force`. The amounts are in the words of [`describe`].
+#[derive(Debug, thiserror::Error)]
+enum QuotaError {
+    #[error(
+        "{role} uses {used}, more than the limit of {limit}; with 'force', its tasks run on, and it gets no more"
+    )]
+    LimitBelowUsage { role: Role, used: String, limit: String },
+    #[error("All guarantees would add up to {sum}, but the agents have {capacity}; 'force' sets it anyway")]
+    BeyondCapacity { sum: String, capacity: String },
+}
+
 impl Master {
     /// Handles one of the four calls.
     pub(super) fn change_sharing(
@@ -63,7 +74,7 @@ impl Master {
         if !update.force() {
             self.check_limits(&quotas)
                 .and_then(|()| self.check_capacity(&quotas))
-                .map_err(ApiError::Invalid)?;
+                .map_err(|error| ApiError::Invalid(error.to_string()))?;
         }
         Ok(quotas)
     }
@@ -78,13 +89,13 @@ impl Master {
         }
         let quotas = [(role, quota)].into();
         if !request.force() {
-            self.check_capacity(&quotas).map_err(ApiError::Conflict)?;
+            self.check_capacity(&quotas).map_err(|error| ApiError::Conflict(error.to_string()))?;
         }
         Ok(quotas)
     }
 
     /// Checks that no role uses more than its new limit already. Offers do not count, because the master rescinds them.
-    fn check_limits(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
+    fn check_limits(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), QuotaError> {
         let exceeds = |role: &Role, (name, limit): (&String, &i64)| {
             self.allocator.consumed(role.as_str(), name) > *limit
         };
@@ -103,9 +114,7 @@ impl Master {
                 let used = self.allocator.consumed(role.as_str(), name) - offered;
                 if used > *limit {
                     let (used, limit) = (describe(name, used), describe(name, *limit));
-                    return Err(format!(
-                        "{role} uses {used}, more than the limit of {limit}; with 'force', its tasks run on, and it gets no more"
-                    ));
+                    return Err(QuotaError::LimitBelowUsage { role: role.clone(), used, limit });
                 }
             }
         }
@@ -113,7 +122,7 @@ impl Master {
     }
 
     /// Checks that the agents have enough for all guarantees.
-    fn check_capacity(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
+    fn check_capacity(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), QuotaError> {
         let mut sums = self.allocator.guaranteed().clone();
         for (role, quota) in quotas {
             for (quota, sign) in [(self.sharing.quotas.get(role), -1), (Some(quota), 1)] {
@@ -132,9 +141,7 @@ impl Master {
             return Ok(());
         };
         let (sum, capacity) = (describe(name, *sum), describe(name, self.allocator.capacity(name)));
-        Err(format!(
-            "All guarantees would add up to {sum}, but the agents have {capacity}; 'force' sets it anyway"
-        ))
+        Err(QuotaError::BeyondCapacity { sum, capacity })
     }
 
     /// The registry has recorded a change.

@@ -12,6 +12,7 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::Now;
 use mesita_registry::core::Change;
 
+use super::framework_check::FrameworkError;
 use super::frameworks::Framework;
 use super::io::{ConnId, Effect};
 use super::proposals::Pending;
@@ -30,6 +31,21 @@ pub(super) struct Subscription {
     pub(super) principal: Option<String>,
 }
 
+/// Why the master refuses a SUBSCRIBE.
+#[derive(Debug, thiserror::Error)]
+enum SubscribeError {
+    #[error(transparent)]
+    Framework(#[from] FrameworkError),
+    #[error("the principal {own:?} differs from the authenticated {caller:?}")]
+    WrongPrincipal { own: String, caller: String },
+    #[error("Framework has been removed")]
+    Removed,
+    #[error("a framework that had no principal must keep its roles when it gets one")]
+    RolesChanged,
+    #[error("changing the principal of a framework is not supported")]
+    PrincipalChanged,
+}
+
 impl Master {
     /// Checks a subscription and proposes the framework to the registry.
     pub(super) fn subscribe(&mut self, mut subscription: Subscription, effects: &mut Vec<Effect>) {
@@ -39,7 +55,7 @@ impl Master {
             info.principal.clone_from(principal);
         }
         if let Err(problem) = self.check_subscription(subscribe, principal.as_deref()) {
-            self.refuse(conn, problem, effects);
+            self.refuse(conn, problem.to_string(), effects);
             return;
         }
         let info = &mut subscribe.framework_info;
@@ -60,20 +76,24 @@ impl Master {
         self.propose(change, Pending::Subscribe(Box::new(subscription)), effects);
     }
 
-    fn check_subscription(&self, subscribe: &call::Subscribe, principal: Option<&str>) -> Result<(), String> {
+    fn check_subscription(
+        &self,
+        subscribe: &call::Subscribe,
+        principal: Option<&str>,
+    ) -> Result<(), SubscribeError> {
         let info = &subscribe.framework_info;
         framework_check::check(info, &subscribe.suppressed_roles)?;
         framework_check::constraints(info, subscribe.offer_constraints.as_ref())?;
         if let (Some(own), Some(caller)) = (&info.principal, principal)
             && own != caller
         {
-            return Err(format!("the principal {own:?} differs from the authenticated {caller:?}"));
+            return Err(SubscribeError::WrongPrincipal { own: own.clone(), caller: caller.to_owned() });
         }
         let Some(id) = info.id.as_ref().map(|id| FrameworkId::new(&id.value)) else { return Ok(()) };
         // While a removal is only proposed, accept the call and let the registry refuse it: the removal is void if
         // this master loses leadership before the commit, so no scheduler may hear of it yet.
         if self.frameworks.is_removed(&id) {
-            return Err("Framework has been removed".to_owned());
+            return Err(SubscribeError::Removed);
         }
         match self.frameworks.get(&id) {
             // This framework subscribed before the cluster required tokens. It gets the principal of the first caller
@@ -81,15 +101,9 @@ impl Master {
             // framework.
             Some(known) if known.info.principal.is_none() && info.principal.is_some() => {
                 let is_kept = |role: &str| roles_of(info).any(|asked| asked == role);
-                if roles_of(&known.info).all(is_kept) {
-                    Ok(())
-                } else {
-                    Err("a framework that had no principal must keep its roles when it gets one".to_owned())
-                }
+                if roles_of(&known.info).all(is_kept) { Ok(()) } else { Err(SubscribeError::RolesChanged) }
             }
-            Some(known) if known.info.principal != info.principal => {
-                Err("changing the principal of a framework is not supported".to_owned())
-            }
+            Some(known) if known.info.principal != info.principal => Err(SubscribeError::PrincipalChanged),
             _ => Ok(()),
         }
     }

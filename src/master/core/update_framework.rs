@@ -25,8 +25,10 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), ApiError> {
         let info = &update.framework_info;
-        framework_check::check(info, &update.suppressed_roles).map_err(ApiError::Invalid)?;
-        framework_check::constraints(info, update.offer_constraints.as_ref()).map_err(ApiError::Invalid)?;
+        framework_check::check(info, &update.suppressed_roles)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
+        framework_check::constraints(info, update.offer_constraints.as_ref())
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
         let Some(framework) = self.frameworks.get_mut(id) else {
             return Err(ApiError::Invalid("Framework cannot be found".to_owned()));
         };

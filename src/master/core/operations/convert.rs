@@ -8,6 +8,7 @@ use mesita_base::id::{AgentId, FrameworkId, Role};
 use mesita_base::time::Now;
 use prost::Message as _;
 
+use super::operation_error::OperationError;
 use super::{OfferedResources, create, destroy, reserve};
 use crate::core::agents::Agent;
 use crate::core::frameworks::Framework;
@@ -31,27 +32,22 @@ pub(super) struct Requester<'a> {
 }
 
 /// Checks an operation, and returns what it does to resources. The caller checks that these resources are available.
-pub(super) fn check(requester: &Requester<'_>, operation: &Operation) -> Result<Conversion, String> {
+pub(super) fn check(requester: &Requester<'_>, operation: &Operation) -> Result<Conversion, OperationError> {
     let agent = requester.agent;
     if !agent.converts_resources() {
-        return Err(
-            "The agent runs an earlier version, which has neither reservations nor volumes; upgrade it"
-                .to_owned(),
-        );
+        return Err(OperationError::OldAgent);
     }
     let bytes = operation.encoded_len();
     if bytes > MAX_OPERATION_BYTES {
-        return Err(format!(
-            "The operation has {bytes} bytes, more than {MAX_OPERATION_BYTES}; use several operations"
-        ));
+        return Err(OperationError::TooLarge { bytes, limit: MAX_OPERATION_BYTES });
     }
     let framework = requester.framework.and_then(|(framework, _)| framework.info.id.as_ref());
     agent.operations.check_room(framework, bytes)?;
-    let conversion = conversion(operation).map_err(|error| error.to_string())?;
+    let conversion = conversion(operation)?;
     let conversion = match requester.framework {
-        Some((_, role)) => conversion.allocated_to(role).map_err(|error| error.to_string())?,
+        Some((_, role)) => conversion.allocated_to(role)?,
         None if conversion == conversion.unallocated() => conversion,
-        None => return Err("'allocation_info' is only for frameworks; leave it out".to_owned()),
+        None => return Err(OperationError::AllocationByOperator),
     };
     match operation.r#type() {
         Type::Reserve => reserve::check(requester, operation, &conversion)?,
@@ -72,16 +68,13 @@ pub(super) fn check(requester: &Requester<'_>, operation: &Operation) -> Result<
 }
 
 /// Checks that the agent does not get too many separate resources.
-fn check_count(agent: &Agent, conversion: &Conversion) -> Result<(), String> {
+fn check_count(agent: &Agent, conversion: &Conversion) -> Result<(), OperationError> {
     let mut total = agent.total.clone();
     // If the agent lacks the resources, the caller reports that.
     let is_possible = total.convert(&conversion.unallocated()).is_ok();
     let count = total.count();
     if is_possible && count > MAX_AGENT_RESOURCES && count > agent.total.count() {
-        return Err(format!(
-            "The agent would have {count} separate resources, more than {MAX_AGENT_RESOURCES}; \
-             use fewer volumes and fewer different reservations"
-        ));
+        return Err(OperationError::TooManyResources { count, limit: MAX_AGENT_RESOURCES });
     }
     Ok(())
 }
@@ -95,11 +88,11 @@ impl Master {
         offered: &mut OfferedResources,
         now: Now,
         effects: &mut Vec<Effect>,
-    ) -> Result<(), String> {
+    ) -> Result<(), OperationError> {
         let (Some(framework), Some(agent)) =
             (self.frameworks.get(framework_id), self.agents.get(&offered.agent_id))
         else {
-            return Err("the framework or the agent is gone".to_owned());
+            return Err(OperationError::Gone);
         };
         let requester = Requester {
             master: self,
@@ -113,17 +106,16 @@ impl Master {
         let resizes = matches!(kind, Type::GrowVolume | Type::ShrinkVolume);
         let converted =
             if resizes { remaining.subtract(&conversion.consumed) } else { remaining.convert(&conversion) };
-        converted.map_err(|NotContained { missing, available }| {
-            format!("The operation needs {missing}, but the offers have only {available}")
+        converted.map_err(|NotContained { missing, available }| OperationError::NotOffered {
+            missing,
+            available,
         })?;
         if kind == Type::Destroy {
             for offer_id in self.offers_with_volumes(agent, &conversion.consumed) {
                 self.rescind(&offer_id, None, now, effects);
             }
         }
-        self.allocator
-            .convert_charge(framework_id, &offered.agent_id, &conversion)
-            .map_err(|error| error.to_string())?;
+        self.allocator.convert_charge(framework_id, &offered.agent_id, &conversion)?;
         offered.remaining = remaining;
         if resizes {
             offered.withheld.add(&conversion.yielded);

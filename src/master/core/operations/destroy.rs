@@ -4,21 +4,20 @@ use mesita_api::resources::{Conversion, PersistentVolume, Resources};
 use mesita_base::id::OfferId;
 
 use super::convert::Requester;
+use super::operation_error::OperationError;
 use crate::core::agents::Agent;
 use crate::core::offers::Offer;
 use crate::core::state::Master;
 
-pub(super) fn check(requester: &Requester<'_>, conversion: &Conversion) -> Result<(), String> {
+pub(super) fn check(requester: &Requester<'_>, conversion: &Conversion) -> Result<(), OperationError> {
     let used = requester.master.volumes_in_use(requester.agent);
     if let Some(volume) = conversion.consumed.persistent_volumes().iter().find(|one| has_one(&used, one)) {
         let (role, id) = volume.key();
-        return Err(format!(
-            "The persistent volume {id:?} of the role {role} is in use; end its tasks first"
-        ));
+        return Err(OperationError::VolumeInUse { role: role.clone(), id: id.to_owned() });
     }
     if !requester.agent.total.contains(&conversion.consumed.unallocated()) {
         let missing = conversion.consumed.describe();
-        return Err(format!("The agent does not have the persistent volumes {missing}"));
+        return Err(OperationError::MissingVolumes { missing });
     }
     Ok(())
 }

@@ -4,6 +4,7 @@ use mesita_api::secrets::has_secret_volume;
 use mesita_api::v1;
 use mesita_api::v1::executor_info::Type;
 
+use super::launch_error::ExecutorError;
 use super::{Context, task_check};
 use crate::core::executors::Executor;
 use crate::core::framework_check;
@@ -31,9 +32,9 @@ impl CheckedExecutor {
 pub(super) fn check_custom(
     context: &Context<'_>,
     info: &v1::ExecutorInfo,
-) -> Result<CheckedExecutor, String> {
+) -> Result<CheckedExecutor, ExecutorError> {
     if !matches!(info.r#type.map(Type::try_from), None | Some(Ok(Type::Custom))) {
-        return Err("'ExecutorInfo.type' must be CUSTOM; the default executor needs LAUNCH_GROUP".to_owned());
+        return Err(ExecutorError::NotCustom);
     }
     needs_command(info)?;
     check(context, info)
@@ -43,80 +44,77 @@ pub(super) fn check_custom(
 pub(super) fn check_for_group(
     context: &Context<'_>,
     info: &v1::ExecutorInfo,
-) -> Result<CheckedExecutor, String> {
+) -> Result<CheckedExecutor, ExecutorError> {
     let container = info.container.as_ref();
     match info.r#type.map(Type::try_from) {
         Some(Ok(Type::Default)) => {
             if info.command.is_some() {
-                return Err("'ExecutorInfo.command' must not be set for the type DEFAULT".to_owned());
+                return Err(ExecutorError::DefaultWithCommand);
             }
             let mesos = container.and_then(|container| container.mesos.as_ref());
             if mesos.is_some_and(|mesos| mesos.image.is_some()) {
-                return Err("The default executor has no image; set the images of its tasks".to_owned());
+                return Err(ExecutorError::DefaultWithImage);
             }
         }
         Some(Ok(Type::Custom)) => needs_command(info)?,
         Some(Ok(Type::Unknown) | Err(_)) | None => {
-            return Err("'ExecutorInfo.type' must be DEFAULT or CUSTOM for a task group".to_owned());
+            return Err(ExecutorError::UnknownType);
         }
     }
     if container.is_some_and(task_check::is_docker) {
-        return Err("Docker ContainerInfo is not supported on the executor of a group; use MESOS".to_owned());
+        return Err(ExecutorError::DockerInGroup);
     }
     let checked = check(context, info)?;
     let (resources, id) = (&checked.executor.resources, &info.executor_id.value);
     if resources.milli("cpus") < MIN_MILLI_CPUS || resources.milli("mem") < MIN_MILLI_MEM {
-        return Err(format!("Executor {id:?} has {resources}, but needs at least cpus:0.01;mem:32"));
+        return Err(ExecutorError::TooSmall { id: id.clone(), resources: resources.clone() });
     }
     if resources.milli("disk") == 0 {
-        return Err(format!("Executor {id:?} uses no disk, but an executor of a group needs some"));
+        return Err(ExecutorError::NoDisk { id: id.clone() });
     }
     Ok(checked)
 }
 
-fn needs_command(info: &v1::ExecutorInfo) -> Result<(), String> {
+fn needs_command(info: &v1::ExecutorInfo) -> Result<(), ExecutorError> {
     if info.command.is_none() {
-        return Err("'ExecutorInfo.command' must be set for the type CUSTOM".to_owned());
+        return Err(ExecutorError::CustomWithoutCommand);
     }
     Ok(())
 }
 
 /// Checks the rules for all executors.
-fn check(context: &Context<'_>, info: &v1::ExecutorInfo) -> Result<CheckedExecutor, String> {
+fn check(context: &Context<'_>, info: &v1::ExecutorInfo) -> Result<CheckedExecutor, ExecutorError> {
     let id = info.executor_id.value.as_str();
-    framework_check::check_id(id).map_err(|problem| format!("the executor id {problem}"))?;
+    framework_check::check_id(id).map_err(|problem| ExecutorError::InvalidId { problem })?;
     let framework_id = info.framework_id.as_ref().map_or("", |id| id.value.as_str());
     if framework_id != context.framework_id.as_str() {
-        return Err(format!(
-            "ExecutorInfo has the framework_id {framework_id:?}, not that of its framework {}",
-            context.framework_id
-        ));
+        return Err(ExecutorError::WrongFramework {
+            framework_id: framework_id.to_owned(),
+            expected: context.framework_id.clone(),
+        });
     }
     task_check::non_negative(info.shutdown_grace_period, "shutdown_grace_period")?;
     let resources = task_check::resources("Executor", &info.resources, &context.offered.role)?;
     if resources.nonshared() != resources {
-        return Err("Executor uses shared resources; only tasks can".to_owned());
+        return Err(ExecutorError::SharedResources);
     }
     let linux_info = info.container.as_ref().and_then(|container| container.linux_info.as_ref());
     if linux_info.is_some_and(|linux_info| linux_info.share_cgroups == Some(true)) {
-        return Err("'share_cgroups' must not be true on an executor".to_owned());
+        return Err(ExecutorError::SharedCgroups);
     }
     let environment = info.command.as_ref().and_then(|command| command.environment.as_ref());
     task_check::environment(environment, false)?;
     info.container.as_ref().map_or(Ok(()), task_check::container)?;
     if info.container.as_ref().is_some_and(has_secret_volume) {
-        return Err("Executor has a volume with a secret; only tasks can have these".to_owned());
+        return Err(ExecutorError::SecretVolume);
     }
     let executor = Executor { info: info.clone(), resources };
     let running = context.agent.executors.get(context.framework_id, &info.executor_id);
     if running.is_some_and(|running| !is_same(running, &executor)) {
-        return Err(format!("ExecutorInfo differs from that of the running executor {id:?}"));
+        return Err(ExecutorError::DiffersFromRunning { id: id.to_owned() });
     }
     if !context.agent.runs_executors() {
-        return Err(format!(
-            "The agent {} runs an earlier version, which has neither executors nor task groups; upgrade it",
-            context.offered.agent_id
-        ));
+        return Err(ExecutorError::OldAgent { agent_id: context.offered.agent_id.clone() });
     }
     Ok(CheckedExecutor { executor, is_running: running.is_some() })
 }

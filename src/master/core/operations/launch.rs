@@ -3,27 +3,25 @@
 use mesita_api::agent_protocol::{self, to_agent};
 use mesita_api::v1;
 
+use super::launch_error::LaunchError;
 use super::{Context, Launch, executor_check, task_check};
 use crate::core::tasks::Task;
 use crate::core::wire;
 
-pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<Launch, String> {
+pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<Launch, LaunchError> {
     complete(context, &mut task);
     let resources = task_check::check(context, &task)?;
     let executor = match (&task.command, &task.executor) {
         (Some(_), None) => None,
         (None, Some(executor)) => Some(executor_check::check_custom(context, executor)?),
         _ => {
-            return Err(
-                "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"
-                    .to_owned(),
-            );
+            return Err(LaunchError::NeedsCommandOrExecutor);
         }
     };
     let mut consumed = resources.clone();
     if let Some(checked) = &executor {
         if checked.executor.resources.overlaps(&resources) {
-            return Err("Task and its executor have a port or item in common".to_owned());
+            return Err(LaunchError::OverlapsWithExecutor);
         }
         if !checked.is_running {
             consumed.add(&checked.executor.resources);
@@ -31,7 +29,7 @@ pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<
     }
     task_check::check_available(context, &consumed)?;
     if !task_check::shares_cgroups(task.container.as_ref()) {
-        return Err("'share_cgroups' can be false only for tasks of a group; use LAUNCH_GROUP".to_owned());
+        return Err(LaunchError::OwnCgroupsWithoutGroup);
     }
     let agent_id = &context.offered.agent_id;
     let launched = Task::launched(context.framework_id, &task, agent_id, resources);

@@ -9,10 +9,11 @@ use mesita_api::v1::health_check::Type as HealthCheckType;
 use mesita_api::v1::offer::operation::LaunchGroup;
 
 use super::executor_check::{self, CheckedExecutor};
+use super::launch_error::{LaunchError, TaskError};
 use super::{Context, Launch, task_check};
 use crate::core::tasks::Task;
 
-pub(super) fn validate(context: &Context<'_>, group: LaunchGroup) -> Result<Launch, String> {
+pub(super) fn validate(context: &Context<'_>, group: LaunchGroup) -> Result<Launch, LaunchError> {
     let LaunchGroup { mut executor, mut task_group } = group;
     let role = &context.offered.role;
     task_check::allocate(&mut executor.resources, role);
@@ -44,16 +45,16 @@ fn check_tasks(
     context: &Context<'_>,
     executor: &v1::ExecutorInfo,
     tasks: &[v1::TaskInfo],
-) -> Result<Vec<Task>, String> {
+) -> Result<Vec<Task>, LaunchError> {
     let mut ids = BTreeSet::new();
     let mut checked = Vec::new();
     for task in tasks {
         let id = task.task_id.value.as_str();
         if !ids.insert(id) {
-            return Err(format!("The group has two tasks with the ID {id:?}"));
+            return Err(LaunchError::DuplicateIdInGroup { id: id.to_owned() });
         }
         let resources = check_task(context, executor, task)
-            .map_err(|problem| format!("The task {id:?} of the group is invalid: {problem}"))?;
+            .map_err(|problem| LaunchError::TaskOfGroup { id: id.to_owned(), problem })?;
         checked.push(Task::launched(context.framework_id, task, &context.offered.agent_id, resources));
     }
     Ok(checked)
@@ -64,14 +65,14 @@ fn check_task(
     context: &Context<'_>,
     executor: &v1::ExecutorInfo,
     task: &v1::TaskInfo,
-) -> Result<Resources, String> {
+) -> Result<Resources, TaskError> {
     let resources = task_check::check(context, task)?;
     if task.executor.as_ref() != Some(executor) {
-        return Err("Task has another executor than its group; leave it out".to_owned());
+        return Err(TaskError::OtherExecutorThanGroup);
     }
     let container = task.container.as_ref();
     if container.is_some_and(task_check::is_docker) {
-        return Err("Docker ContainerInfo is not supported in a group; use MESOS with an image".to_owned());
+        return Err(TaskError::DockerInGroup);
     }
     let health_check = task.health_check.as_ref().and_then(|check| check.r#type);
     let uses_network = matches!(
@@ -79,12 +80,10 @@ fn check_task(
         Some(Ok(HealthCheckType::Http | HealthCheckType::Tcp))
     );
     if uses_network && container.is_some_and(|container| !container.network_infos.is_empty()) {
-        return Err("HTTP and TCP health checks need the network of the executor; leave out \
-                    'network_infos', or use a COMMAND check"
-            .to_owned());
+        return Err(TaskError::HealthCheckInOwnNetwork);
     }
     if !task.limits.is_empty() && task_check::shares_cgroups(container) {
-        return Err("Limits of a task in a group need 'share_cgroups' to be false".to_owned());
+        return Err(TaskError::LimitsWithSharedCgroups);
     }
     Ok(resources)
 }
@@ -94,7 +93,7 @@ fn check_cgroups(
     context: &Context<'_>,
     executor: &v1::ExecutorInfo,
     tasks: &[v1::TaskInfo],
-) -> Result<(), String> {
+) -> Result<(), LaunchError> {
     let here = context.agent.tasks.iter().filter(|(framework_id, _)| framework_id == context.framework_id);
     let here = here.filter_map(|(_, id)| context.framework.tasks.get(id)).filter(|task| task.charged);
     let running =
@@ -104,19 +103,17 @@ fn check_cgroups(
     let containers = containers.chain(running.iter().map(|task| task.container.as_ref()));
     let shared: BTreeSet<bool> = containers.map(task_check::shares_cgroups).collect();
     if shared.len() > 1 {
-        return Err("'share_cgroups' must be equal for all tasks of an executor".to_owned());
+        return Err(LaunchError::MixedCgroups);
     }
     Ok(())
 }
 
 /// The resources that the group takes from the offers: those of its tasks, and those of an executor that does not run
 /// yet. No port or item may be used twice.
-fn needed(checked: &CheckedExecutor, tasks: &[v1::TaskInfo]) -> Result<Resources, String> {
+fn needed(checked: &CheckedExecutor, tasks: &[v1::TaskInfo]) -> Result<Resources, LaunchError> {
     let of_executor = &checked.executor.info.resources;
     let of_tasks = tasks.iter().flat_map(|task| &task.resources);
     let all: Vec<v1::Resource> = of_executor.iter().chain(of_tasks).cloned().collect();
-    let all = Resources::from_wire_apart(&all).map_err(|error| {
-        format!("The tasks of the group and their executor use invalid resources: {error}")
-    })?;
+    let all = Resources::from_wire_apart(&all).map_err(|error| LaunchError::ResourcesOfGroup { error })?;
     Ok(if checked.is_running { all.without(&checked.executor.resources) } else { all })
 }

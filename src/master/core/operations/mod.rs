@@ -20,7 +20,9 @@ mod disk;
 mod executor_check;
 mod feedback;
 mod launch;
+mod launch_error;
 mod launch_group;
+mod operation_error;
 mod operator_call;
 mod reconcile;
 mod reserve;
@@ -37,6 +39,7 @@ use mesita_base::id::{AgentId, FrameworkId, Role};
 use mesita_base::time::Now;
 pub(super) use unfinished::Operations;
 
+use self::launch_error::LaunchError;
 use super::agents::Agent;
 use super::executors::Executor;
 use super::frameworks::Framework;
@@ -108,7 +111,7 @@ impl Master {
                 let id = operation.id.clone();
                 let converted = self.convert_offered(framework_id, operation, offered, now, effects);
                 if let Err(problem) = converted {
-                    self.operation_error(framework_id, id, problem, effects);
+                    self.operation_error(framework_id, id, problem.to_string(), effects);
                 }
             }
             OperationType::CreateDisk | OperationType::DestroyDisk => {
@@ -129,11 +132,12 @@ impl Master {
     ) {
         let (task_id, agent_id) = (task.task_id.clone(), task.agent_id.clone());
         let launched = if has_operation_id {
-            Err("an operation id has no meaning for LAUNCH".to_owned())
+            Err(LaunchError::OperationIdOnTask)
         } else {
             self.attempt(framework_id, offered, effects, |context| launch::validate(context, task))
         };
-        if let Err(message) = launched {
+        if let Err(error) = launched {
+            let message = error.to_string();
             let (state, reason) = (v1::TaskState::TaskError, Reason::TaskInvalid);
             let status = wire::master_status(task_id, Some(agent_id), state, reason, message, now.wall);
             self.reject(framework_id, status, effects);
@@ -156,11 +160,12 @@ impl Master {
             return;
         }
         let launched = if has_operation_id {
-            Err("an operation id has no meaning for LAUNCH_GROUP".to_owned())
+            Err(LaunchError::OperationIdOnGroup)
         } else {
             self.attempt(framework_id, offered, effects, |context| launch_group::validate(context, group))
         };
-        if let Err(problem) = launched {
+        if let Err(error) = launched {
+            let problem = error.to_string();
             for (task_id, agent_id) in ids {
                 let (state, reason) = (v1::TaskState::TaskError, Reason::TaskGroupInvalid);
                 let status = wire::master_status(task_id, Some(agent_id), state, reason, &problem, now.wall);
@@ -175,12 +180,12 @@ impl Master {
         framework_id: &FrameworkId,
         offered: &mut OfferedResources,
         effects: &mut Vec<Effect>,
-        validate: impl FnOnce(&Context<'_>) -> Result<Launch, String>,
-    ) -> Result<(), String> {
+        validate: impl FnOnce(&Context<'_>) -> Result<Launch, LaunchError>,
+    ) -> Result<(), LaunchError> {
         let (Some(framework), Some(agent)) =
             (self.frameworks.get_mut(framework_id), self.agents.get_mut(&offered.agent_id))
         else {
-            return Err("the framework or the agent is gone".to_owned());
+            return Err(LaunchError::Gone);
         };
         let launch = validate(&Context { framework_id, framework, agent, offered })?;
         if offered.remaining.subtract(&launch.consumed.nonshared()).is_err() {

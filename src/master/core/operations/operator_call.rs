@@ -77,7 +77,8 @@ impl Master {
             return Err(ApiError::Invalid(format!("No agent found with the specified ID {agent_id}")));
         };
         let requester = Requester { master: self, agent, principal, framework: None };
-        let conversion = check(&requester, &operation).map_err(ApiError::Invalid)?;
+        let conversion =
+            check(&requester, &operation).map_err(|error| ApiError::Invalid(error.to_string()))?;
         if agent.link.is_none() {
             return Err(ApiError::Conflict(format!(
                 "The agent {agent_id} is disconnected; try again when it has returned"

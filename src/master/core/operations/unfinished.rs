@@ -8,6 +8,7 @@ use mesita_base::id::{AgentId, FrameworkId, Uuid};
 use mesita_base::time::Mono;
 use prost::Message as _;
 
+use super::operation_error::OperationError;
 use crate::core::wire;
 
 /// Maximum number of operations on one agent that are not acknowledged. The agent stores them, and reports all of them
@@ -40,18 +41,21 @@ impl Operations {
     }
 
     /// Checks that the agent has room for another operation of this size.
-    pub(super) fn check_room(&self, framework: Option<&v1::FrameworkId>, bytes: usize) -> Result<(), String> {
+    pub(super) fn check_room(
+        &self,
+        framework: Option<&v1::FrameworkId>,
+        bytes: usize,
+    ) -> Result<(), OperationError> {
         let own = self.known.values().filter(|operation| operation.framework_id.as_ref() == framework);
-        let problem = if self.known.len() >= MAX_OPERATIONS {
-            format!("{MAX_OPERATIONS} operations on the agent await")
+        if self.known.len() >= MAX_OPERATIONS {
+            Err(OperationError::TooManyUnacknowledged { limit: MAX_OPERATIONS })
         } else if framework.is_some() && own.count() >= MAX_OPERATIONS_OF_FRAMEWORK {
-            format!("{MAX_OPERATIONS_OF_FRAMEWORK} operations of the framework on the agent await")
+            Err(OperationError::TooManyUnacknowledgedOfFramework { limit: MAX_OPERATIONS_OF_FRAMEWORK })
         } else if self.bytes + bytes > MAX_OPERATIONS_BYTES {
-            format!("Operations of {} bytes on the agent await", self.bytes)
+            Err(OperationError::TooManyUnacknowledgedBytes { bytes: self.bytes })
         } else {
-            return Ok(());
-        };
-        Err(format!("{problem} an acknowledgement; acknowledge them first"))
+            Ok(())
+        }
     }
 
     /// Adds an operation that the master sends to the agent.
@@ -132,11 +136,17 @@ mod tests {
         for _ in 0..MAX_OPERATIONS_OF_FRAMEWORK {
             add(&mut operations, 0, &one, 1);
         }
-        assert!(operations.check_room(Some(&one), 1).expect_err("too many").contains("of the framework"));
+        assert!(
+            operations
+                .check_room(Some(&one), 1)
+                .expect_err("too many")
+                .to_string()
+                .contains("of the framework")
+        );
         assert_eq!(operations.check_room(Some(&other), 1), Ok(()));
         assert_eq!(operations.check_room(None, 1), Ok(()), "an operator");
         let large = add(&mut operations, 1, &other, MAX_OPERATIONS_BYTES);
-        assert!(operations.check_room(Some(&other), 1).expect_err("too large").contains("bytes"));
+        assert!(operations.check_room(Some(&other), 1).expect_err("too large").to_string().contains("bytes"));
         operations.remove(&large);
         assert_eq!(operations.check_room(Some(&other), 1), Ok(()));
     }
