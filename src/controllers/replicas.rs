@@ -3,7 +3,6 @@
 //! A *replica* is an app with one instance and volumes of its own, such as `/shop/db-2` of the service `/shop/db`. A check
 //! in its container reports whether it is the primary. A *transfer* is a move, a backup or a restore of volumes.
 
-use mesita_api::deploy_policy::NodeProperty;
 use mesita_api::replicas::Role;
 use mesita_api::transfers::{Phase, Purpose, Transfer};
 use mesita_definitions::AppSpec;
@@ -225,10 +224,8 @@ pub fn spread_refusal(
 fn shared_zones(app: &AppSpec, one: &KnownAgent, other: &KnownAgent) -> usize {
     let is_shared = |own: Option<String>, theirs: Option<String>| own.is_some() && own == theirs;
     let mut count = usize::from(is_shared(one.zone(), other.zone()));
-    for property in &app.deploy.spread {
-        if let Some(NodeProperty::Attribute(name)) = NodeProperty::parse(property)
-            && is_shared(one.text_attribute(&name), other.text_attribute(&name))
-        {
+    for name in &app.policies.spread_attributes {
+        if is_shared(one.text_attribute(name), other.text_attribute(name)) {
             count += 1;
         }
     }

@@ -16,6 +16,7 @@ use super::health_checks::HealthCheckSpec;
 use super::labels::{self, AppLabels, Dependency, RestartPolicy};
 use super::persistent::PersistentVolumeSpec;
 use super::pods::PodSpec;
+use super::policies::Policies;
 use super::ports::{self, HostPort, PortSpec, UsedPort};
 use super::task_checks::{ReadinessSpec, StatusCheckSpec};
 
@@ -50,6 +51,8 @@ pub struct AppSpec {
     pub constraints: Vec<Constraint>,
     /// Where the instances run and how they are replaced. Its constraints count only after [`AppSpec::placed`].
     pub deploy: DeployPolicy,
+    /// What its other labels ask of the controllers.
+    pub policies: Box<Policies>,
     /// Whether each node runs one instance. Only [`AppSpec::placed`] sets this.
     pub is_global: bool,
     /// Health checks.
@@ -150,6 +153,7 @@ impl AppSpec {
         if is_create_only && valid().all(|parameter| parameter.shared_with_service().is_none()) {
             depends_on.clear();
         }
+        let deploy = labels::deploy_policy(&app);
         Self {
             pod: None,
             role: Role::new(mesita_api::project_scope::task_role(&app)),
@@ -158,7 +162,8 @@ impl AppSpec {
             ports: ports::of_app(&app),
             published: ports::published(valid()),
             constraints: app.constraints.iter().map(|constraint| Constraint::new(constraint)).collect(),
-            deploy: labels::deploy_policy(&app),
+            policies: Box::new(Policies::of(&app, &deploy)),
+            deploy,
             is_global: false,
             health_checks: app
                 .health_checks

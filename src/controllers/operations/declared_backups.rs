@@ -184,7 +184,7 @@ pub(crate) fn backup_warnings(view: &dyn ClusterView, app: &App) -> Vec<String> 
     if !view.nodes().have_names() {
         return warnings;
     }
-    // The app comes from a request, whose validation has refused a label that cannot be read.
+    // The app comes from a request, and has no `AppSpec` yet. Validation has refused a label that cannot be read.
     for policy in BackupPolicy::of(&app.labels).unwrap_or_default() {
         if let Some(obstacle) = backup_obstacle(view, &policy) {
             warnings.push(format!("{} gets no backups yet: {obstacle}", policy.volume));

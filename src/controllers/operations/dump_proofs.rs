@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Backup, DumpCommands, Phase, Purpose, Transfer};
 use mesita_definitions::AppSpec;
@@ -140,11 +139,11 @@ pub(crate) fn check_declared_dumps(
         return Ok(warnings);
     }
     // The labels of the request are valid. `declared_backups` reports a stored one that cannot be read.
-    for policy in apps.iter().flat_map(|app| BackupPolicy::of(&app.definition.labels)).flatten() {
+    for policy in apps.iter().flat_map(|app| &app.policies.backups) {
         let Some(commands) = policy.dump_commands() else { continue };
         let services = dump_candidates(apps.iter().map(Arc::as_ref), &policy.volume);
         for app in &services {
-            check_loadable(app, &policy)?;
+            check_loadable(app, policy)?;
         }
         let images = images_of(&services);
         let mut proofs = view.records().proofs_of(&policy.volume).iter();

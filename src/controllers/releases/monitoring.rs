@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::projects::{Apply, FailureCause, Monitoring, ReleaseFailure, ServiceAction, Verdict};
-use mesita_api::releases::{DEFAULT_MONITOR_PERIOD, monitor_ms, wants_rollback};
+use mesita_api::releases::DEFAULT_MONITOR_PERIOD;
 use mesita_base::time::{Mono, Now};
 use mesita_definitions::{AppSpec, DeployClock};
 
@@ -39,11 +39,10 @@ impl ReleaseDraft<'_> {
     pub(super) fn monitoring(&self, apply: &Apply) -> Option<Monitoring> {
         let mut services = self.services();
         services.retain(|app| self.order.started.contains(app.id()));
-        let labels = || services.iter().map(|app| &app.definition.labels);
+        let one_wants_rollback = services.iter().any(|app| app.policies.wants_rollback == Some(true));
         // `stops_first` marks a request of `mesita compose`. Docker Compose ignores `update_config`, from which the labels come.
         let reads_labels = !apply.stops_first;
-        let rolls_back =
-            apply.rolls_back || (reads_labels && labels().any(|labels| wants_rollback(labels) == Some(true)));
+        let rolls_back = apply.rolls_back || (reads_labels && one_wants_rollback);
         // A release that repeats a failed one changes nothing, but its services have not proved themselves either.
         let last = self.state.projects().last_success(self.project);
         // If that record cannot be read, all services count as new and are monitored.
@@ -55,7 +54,7 @@ impl ReleaseDraft<'_> {
         let default_ms = u64::try_from(DEFAULT_MONITOR_PERIOD.as_millis()).unwrap_or(u64::MAX);
         let mut periods_ms = BTreeMap::new();
         for app in services.iter().filter(|app| is_new(app)) {
-            let own_ms = if reads_labels { monitor_ms(&app.definition.labels) } else { None };
+            let own_ms = if reads_labels { app.policies.monitor_ms } else { None };
             let asked_ms = apply.monitor_ms.or(own_ms);
             if asked_ms.is_some() || rolls_back {
                 periods_ms.insert(app.id().to_owned(), asked_ms.unwrap_or(default_ms));

@@ -14,7 +14,6 @@ use mesita_api::projects::{
     Apply, Goal, Monitoring, ProjectChange, ReleaseFailure, Rollback, ServiceAction, ServiceDefinition,
     Verdict,
 };
-use mesita_api::releases::wants_rollback;
 use mesita_definitions::{AppSpec, DependencyCondition};
 use mesita_state::{EndRelease, Operation, ReleaseRecord, project_group};
 use serde_json::json;
@@ -209,8 +208,7 @@ pub(super) fn roll_back_failure(
     let group = project_group(&release.project);
     let forbids_rollback = |app: &AppSpec| {
         let is_its_replica = app.replica.as_ref().is_some_and(|replica| replica.service == failure.service);
-        (name_of(app) == failure.service || is_its_replica)
-            && wants_rollback(&app.definition.labels) == Some(false)
+        (name_of(app) == failure.service || is_its_replica) && app.policies.wants_rollback == Some(false)
     };
     if !monitoring.ignores_labels && view.apps_in(&group).filter_map(|id| view.app(id)).any(forbids_rollback)
     {

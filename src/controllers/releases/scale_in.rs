@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mesita_api::kept_container::{HOOKS, Hooks};
 use mesita_api::projects::{Goal, Verdict};
 use mesita_base::time::Mono;
 use mesita_definitions::AppSpec;
@@ -61,9 +60,7 @@ impl ReleaseDraft<'_> {
 }
 
 fn has_pre_stop_hook(app: &AppSpec) -> bool {
-    // The master refuses a definition whose hooks cannot be read.
-    let hooks = app.definition.labels.get(HOOKS).and_then(|text| serde_json::from_str::<Hooks>(text).ok());
-    hooks.is_some_and(|hooks| !hooks.pre_stop.is_empty())
+    !app.policies.hooks.pre_stop.is_empty()
 }
 
 impl Releases {

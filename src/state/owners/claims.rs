@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use mesita_api::backup_policy::{BackupPolicy, DEFAULT_S3_SECRET};
+use mesita_api::backup_policy::DEFAULT_S3_SECRET;
 use mesita_api::marathon::MarathonError;
 use mesita_api::task_labels::PROJECT;
 use mesita_definitions::AppSpec;
@@ -87,12 +87,8 @@ impl Owners {
     /// Claims what an app uses. What has another owner is shared, unless an admin's deployment hands it over.
     fn note_app(&mut self, app: &AppSpec, is_admin: bool, state: &State) -> Result<(), MarathonError> {
         let owner = owner_of(app);
-        for login in BackupPolicy::of(&app.definition.labels)
-            .into_iter()
-            .flatten()
-            .filter_map(|policy| policy.s3_secret)
-        {
-            self.claim(Kind::Login, &login, ADMINS);
+        for login in app.policies.backups.iter().filter_map(|policy| policy.s3_secret.as_ref()) {
+            self.claim(Kind::Login, login, ADMINS);
         }
         for used @ (kind, name) in &used_by(app) {
             self.claim(*kind, name, owner);

@@ -4,7 +4,6 @@
 //! The check looks at the outcome of a request, so it also covers partial updates, groups, earlier versions, undone
 //! deployments, and services that restart because they follow a changed one.
 
-use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::host_power::{check_app, check_pod};
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::MarathonError;
@@ -124,9 +123,7 @@ impl ChangeCheck<'_> {
     /// Checks that a project adds or changes no backup. Nodes write those with their own rights and logins, and remove old ones.
     fn backups(self, version: &AppVersion) -> Result<(), MarathonError> {
         let Confinement::Project(access) = self.confinement else { return Ok(()) };
-        let declared = |version: &AppVersion| {
-            BackupPolicy::of(&AppSpec::of_version(version).ok()?.definition.labels).ok()
-        };
+        let declared = |version: &AppVersion| Some(AppSpec::of_version(version).ok()?.policies.backups);
         let stored =
             self.state.apps().get(&version.id).and_then(|entry| declared(&entry.current)).unwrap_or_default();
         let new = declared(version).into_iter().flatten().find(|policy| !stored.contains(policy));
