@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mesita_api::ApiError;
 use mesita_api::projects::{FailureCause, Leftovers, Prune, Pruned, ReleaseFailure, Verdict};
 use mesita_base::time::Mono;
 use mesita_state::{Operation, project_group};
@@ -193,7 +194,7 @@ impl Releases {
         context: &mut Context,
         number: u64,
         agent_id: &str,
-        result: Result<Pruned, String>,
+        result: Result<Pruned, ApiError>,
     ) {
         let now = context.now;
         self.note_change();
@@ -211,7 +212,9 @@ impl Releases {
                 round.agents.insert(agent_id.to_owned(), Some(now.mono.after(RETRY_INTERVAL)));
             }
             Err(problem) => round.problems.push(format!(
-                "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back" )), }
+                "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back"
+            )),
+        }
         // A release reports the problems of its round in its verdict. Nothing waits for the other rounds.
         if round.release.is_none() {
             for problem in round.problems.drain(..) {

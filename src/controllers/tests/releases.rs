@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesita_api::ApiError;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::{
@@ -79,7 +80,7 @@ impl Harness {
         self.pass(1);
     }
 
-    fn answer_pruning(&mut self, result: Result<Pruned, String>) {
+    fn answer_pruning(&mut self, result: Result<Pruned, ApiError>) {
         let Some(Command::Prune(round, agent_id, _)) = self.commands.pop() else { panic!("no pruning") };
         self.releases.on_pruned(&self.cluster, &mut self.context, round, &agent_id, result);
         self.pass(0);
@@ -178,10 +179,10 @@ fn the_start_of_a_service_with_an_unreadable_definition_is_refused() {
 fn a_removal_fails_if_an_agent_stays_silent() {
     let mut harness = Harness::with_shop();
     harness.release(&ProjectChange::Remove(Removal::default()));
-    harness.answer_pruning(Err("no connection".to_owned()));
+    harness.answer_pruning(Err(ApiError::Unavailable("no connection".to_owned())));
     assert_eq!(harness.verdict(2), None);
     harness.pass(15);
-    harness.answer_pruning(Err("no connection".to_owned()));
+    harness.answer_pruning(Err(ApiError::Unavailable("no connection".to_owned())));
     assert_eq!(harness.failure(2).cause, FailureCause::NotRemoved);
 }
 

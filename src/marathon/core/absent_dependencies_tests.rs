@@ -5,6 +5,7 @@ use mesita_api::v1::TaskState::{TaskFailed, TaskKilling, TaskRunning, TaskUnreac
 use mesita_api::v1::scheduler::call;
 use serde_json::{Value, json};
 
+use super::ProbeError;
 use super::absent_dependencies::HEAD_START;
 use super::script_tests::{Script, app, check, seconds};
 
@@ -102,7 +103,7 @@ fn after_a_restart_a_database_must_have_been_checked_but_need_not_be_healthy() {
     assert_eq!(run_on(&mut script, "one"), ["x_db"]);
     assert_eq!(run_on(&mut script, "one"), [""; 0], "nobody knows yet whether the database works");
     script.run_for(seconds(5));
-    script.answer_probes(&Err("starting".to_owned()));
+    script.answer_probes(&Err(ProbeError::Request("starting".to_owned())));
     assert_eq!(run_on(&mut script, "one"), ["x_web"]);
 }
 

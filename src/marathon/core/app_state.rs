@@ -101,7 +101,11 @@ impl AppState {
 
     /// Replaces the definitions. An app with another configuration forgets how its tasks ended. Returns whether the
     /// current definition is damaged in a new way.
-    pub(super) fn redefine(&mut self, config_ns: i64, definitions: Result<AppDefinitions, String>) -> bool {
+    pub(super) fn redefine(
+        &mut self,
+        config_ns: i64,
+        definitions: Result<AppDefinitions, serde_json::Error>,
+    ) -> bool {
         self.delay = self.delay.take().filter(|delay| delay.config_ns == config_ns);
         self.recent_ends = self.recent_ends.take().filter(|ends| ends.config_ns == config_ns);
         // As in `free_id`.
@@ -114,7 +118,8 @@ impl AppState {
                 self.definitions = StoredDefinitions::Known(definitions);
                 false
             }
-            Err(problem) => {
+            Err(error) => {
+                let problem = error.to_string();
                 let is_new = self.damage() != Some(&problem);
                 self.definitions = StoredDefinitions::Damaged(problem);
                 is_new

@@ -195,9 +195,8 @@ impl Services {
         };
         let config_ns = entry.current.last_config_change_ns;
         let before = entry.earlier.last().and_then(|stored| version(stored).ok());
-        let definitions = version(&entry.current)
-            .map(|current| AppDefinitions { current, before, config_ns })
-            .map_err(|error| error.to_string());
+        let definitions =
+            version(&entry.current).map(|current| AppDefinitions { current, before, config_ns });
         let current = definitions.as_ref().ok().map(|definitions| Arc::clone(&definitions.current.stored));
         let needed = current.iter().flat_map(|app| &app.depends_on);
         let needed: Vec<String> = needed.map(|dependency| dependency.app_id.clone()).collect();

@@ -4,6 +4,7 @@ use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning};
 use serde_json::json;
 
 use super::Input;
+use super::ProbeError;
 use super::script_tests::{Script, app, check, seconds};
 
 fn waiting(id: &str, condition: &str) -> serde_json::Value {
@@ -58,7 +59,7 @@ fn each_condition_is_awaited() {
     assert!(script.state.deployments().is_empty());
     // Later the dependencies do not matter.
     script.run_for(seconds(10));
-    script.answer_probes(&Err("500".to_owned()));
+    script.answer_probes(&Err(ProbeError::Request("500".to_owned())));
     let web = script.tasks_of("/x/web").remove(0);
     script.update(&web, TaskFailed);
     script.commit();

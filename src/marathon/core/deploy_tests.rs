@@ -4,6 +4,7 @@ use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning};
 use mesita_state::{Command, FIRST_START};
 use serde_json::json;
 
+use super::ProbeError;
 use super::script_tests::{Script, app, check, seconds};
 
 #[test]
@@ -137,7 +138,7 @@ fn unhealthy_old_instances_end_first_and_within_the_limits() {
     script.run_for(seconds(10));
     for (task_id, index, _) in script.take_probes() {
         let bad = task_id == old[0] || task_id == old[1];
-        let result = if bad { Err("500".to_owned()) } else { Ok(()) };
+        let result = if bad { Err(ProbeError::Request("500".to_owned())) } else { Ok(()) };
         script.handle(super::Input::Probed { task_id, index, result });
     }
     assert_eq!(script.take_kills(), [""; 0]);
@@ -177,7 +178,7 @@ fn unhealthy_old_instances_end_first_and_within_the_limits() {
 fn unhealthy_old_instances_make_room_when_nothing_else_can() {
     let (mut script, old) = upgrading(json!({ "minimumHealthCapacity": 1.0, "maximumOverCapacity": 0.0 }));
     script.run_for(seconds(10));
-    script.answer_probes(&Err("500".to_owned()));
+    script.answer_probes(&Err(ProbeError::Request("500".to_owned())));
     script.launch_all();
     let kills = script.take_kills();
     assert!(!kills.is_empty(), "unhealthy instances take every place");
@@ -207,7 +208,8 @@ fn a_healthy_new_instance_replaces_one_that_never_became_healthy() {
     script.commit();
     script.run_for(seconds(5));
     for (task_id, index, _) in script.take_probes() {
-        let result = if broken.contains(&task_id) { Err("refused".to_owned()) } else { Ok(()) };
+        let result =
+            if broken.contains(&task_id) { Err(ProbeError::Request("refused".to_owned())) } else { Ok(()) };
         script.handle(super::Input::Probed { task_id, index, result });
     }
     let mut kills = script.take_kills();
@@ -361,7 +363,7 @@ fn a_forced_deployment_replaces_all_services_of_a_stuck_step() {
     script.put(&[service("/a", "broken"), service("/b", "broken")]);
     script.subscribe();
     let stuck = run(&mut script);
-    script.answer_probes(&Err("starting".to_owned()));
+    script.answer_probes(&Err(ProbeError::Request("starting".to_owned())));
     assert_eq!((stuck.len(), script.state.deployments().len()), (2, 1));
     script.put(&[service("/a", "mended"), service("/b", "mended")]);
     let kills = script.take_kills();

@@ -4,6 +4,7 @@ use mesita_api::v1::TaskState::TaskFailed;
 use serde_json::json;
 
 use super::Input;
+use super::ProbeError;
 use super::script_tests::{Script, app, check};
 
 /// The next report: tasks with their readiness. `None` if there is nothing to report.
@@ -22,7 +23,7 @@ fn tasks_are_ready_from_the_first_success_of_their_checks_until_they_are_killed(
     script.core.begin_readiness();
     assert_eq!(report(&mut script), Some(vec![(plain.clone(), true)]));
     assert_eq!(report(&mut script), None);
-    for (result, is_ready) in [(Ok(()), true), (Err("500".to_owned()), false)] {
+    for (result, is_ready) in [(Ok(()), true), (Err(ProbeError::Request("500".to_owned())), false)] {
         script.handle(Input::Probed { task_id: checked.clone(), index: 0, result });
         assert_eq!(report(&mut script), Some(vec![(checked.clone(), is_ready)]));
     }

@@ -3,6 +3,7 @@
 use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning, TaskUnreachable};
 use serde_json::json;
 
+use super::ProbeError;
 use super::script_tests::{Script, app, check, seconds};
 use super::{Effect, Input};
 
@@ -41,7 +42,7 @@ fn readers_follow_a_task_from_its_launch_to_its_end() {
     script.commit();
     let running = ["status_update_event TASK_RUNNING", "instance_changed_event Running"];
     assert_eq!(take_events(&mut script), running);
-    let mut probed = |result: Result<(), String>| {
+    let mut probed = |result: Result<(), ProbeError>| {
         script.handle(Input::Probed { task_id: task.clone(), index: 0, result });
         let events = take_events(&mut script);
         script.commit();
@@ -58,7 +59,7 @@ fn readers_follow_a_task_from_its_launch_to_its_end() {
     );
     assert_eq!(probed(Ok(())), [""; 0], "nothing has changed");
     assert_eq!(
-        probed(Err("500".to_owned())),
+        probed(Err(ProbeError::Request("500".to_owned()))),
         [
             "failed_health_check_event /a",
             "health_status_changed_event false",
@@ -66,7 +67,7 @@ fn readers_follow_a_task_from_its_launch_to_its_end() {
         ]
     );
     assert_eq!(
-        probed(Err("500".to_owned())),
+        probed(Err(ProbeError::Request("500".to_owned()))),
         ["failed_health_check_event /a", "unhealthy_instance_kill_event /a"]
     );
     script.update(&task, TaskKilled);

@@ -11,7 +11,7 @@ use mesita_definitions::{CheckedPort, HealthCheckSpec, HealthProbe};
 
 use super::app_state::AppState;
 use super::instance_status::{CheckStatus, InstanceStatus};
-use super::io::{Effect, HttpRequest, ProbeTarget};
+use super::io::{Effect, HttpRequest, ProbeError, ProbeTarget};
 use super::state::Services;
 
 /// Shortest time between two runs of a check, so that an interval of zero does not keep the loop busy.
@@ -63,7 +63,7 @@ impl Services {
         &mut self,
         task_id: &str,
         index: usize,
-        result: Option<Result<(), String>>,
+        result: Option<Result<(), ProbeError>>,
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
@@ -94,7 +94,7 @@ impl CheckStatus {
     fn record_result(
         &mut self,
         check: &HealthCheckSpec,
-        result: Result<(), String>,
+        result: Result<(), ProbeError>,
         age: Duration,
         now: Now,
     ) -> bool {
@@ -106,7 +106,7 @@ impl CheckStatus {
             self.last_success = Some(now.wall);
             return false;
         };
-        self.cause = Some(cause);
+        self.cause = Some(cause.to_string());
         let in_grace = self.first_success.is_none() && age < check.grace;
         if in_grace {
             return false;

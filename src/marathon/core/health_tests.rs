@@ -4,6 +4,7 @@ use mesita_api::v1;
 use mesita_api::v1::TaskState::{TaskKilling, TaskRunning};
 use serde_json::json;
 
+use super::ProbeError;
 use super::script_tests::{Script, app, check, seconds};
 use super::{HttpRequest, Input, ProbeTarget, http_health};
 
@@ -49,10 +50,18 @@ fn instances_are_probed_with_the_checks_that_they_were_launched_with() {
     assert_eq!(script.take_probes(), [(old[0].clone(), 0, http("/old"))]);
     // The failure limit of the new version does not apply to the old instance, either.
     for _ in 0..3 {
-        script.handle(Input::Probed { task_id: old[0].clone(), index: 0, result: Err("500".to_owned()) });
+        script.handle(Input::Probed {
+            task_id: old[0].clone(),
+            index: 0,
+            result: Err(ProbeError::Request("500".to_owned())),
+        });
     }
     assert_eq!(script.take_kills(), [""; 0]);
-    script.handle(Input::Probed { task_id: old[0].clone(), index: 0, result: Err("500".to_owned()) });
+    script.handle(Input::Probed {
+        task_id: old[0].clone(),
+        index: 0,
+        result: Err(ProbeError::Request("500".to_owned())),
+    });
     assert_eq!(script.take_kills(), [old[0].clone()], "the fourth failure in a row kills");
 }
 
@@ -122,7 +131,8 @@ fn a_task_that_comes_up_is_probed_often() {
     for round in 0..100 {
         for (task_id, index, _) in script.take_probes() {
             probes += 1;
-            let result = if round < 20 { Err("no connection".to_owned()) } else { Ok(()) };
+            let result =
+                if round < 20 { Err(ProbeError::Request("no connection".to_owned())) } else { Ok(()) };
             script.handle(Input::Probed { task_id, index, result });
         }
         script.wait(std::time::Duration::from_millis(100));

@@ -3,6 +3,7 @@
 use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning};
 use serde_json::{Value, json};
 
+use super::ProbeError;
 use super::script_tests::{Script, app, seconds};
 
 /// An app whose instances write to a directory of their machine.
@@ -309,7 +310,7 @@ fn a_failing_check_is_explained_while_the_instance_is_replaced_again_and_again()
     let (mut script, tasks) = Script::running(&[app("/a", 1, checked)]);
     for _ in 0..3 {
         script.run_for(seconds(11));
-        script.answer_probes(&Err("HTTP status 500".to_owned()));
+        script.answer_probes(&Err(ProbeError::Request("HTTP status 500".to_owned())));
     }
     script.commit();
     assert_eq!(script.take_kills(), tasks);

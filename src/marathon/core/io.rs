@@ -9,7 +9,7 @@ use mesita_api::discovery::TaskPort;
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_api::volume_orders::{OrderState, VolumeOrder};
-use mesita_api::{marathon, v1};
+use mesita_api::{ApiError, marathon, v1};
 use mesita_controllers::{InputsVerdict, RollbackInputs};
 use mesita_state::{Command, Deployment, Reply, State};
 
@@ -36,7 +36,7 @@ pub enum Input {
         /// Position of the check in the app's `healthChecks`.
         index: usize,
         /// `Ok` if the task is healthy, otherwise the reason why not.
-        result: Result<(), String>,
+        result: Result<(), ProbeError>,
     },
     /// The response to a health check counts neither as success nor as failure (`ignoreHttp1xx`).
     ProbeIgnored {
@@ -50,7 +50,7 @@ pub enum Input {
         /// The task to check.
         task_id: String,
         /// The response, or why there is none.
-        response: Result<HttpResponse, String>,
+        response: Result<HttpResponse, ProbeError>,
     },
     /// A user wants these tasks killed. The framework replaces them if their app still needs them.
     Kill {
@@ -74,7 +74,7 @@ pub enum Input {
         /// The agent.
         agent_id: String,
         /// Its answer, or why there is none.
-        result: Result<Pruned, String>,
+        result: Result<Pruned, ApiError>,
     },
     /// The result of [`Effect::CheckRollback`].
     RollbackChecked {
@@ -280,4 +280,45 @@ pub enum Effect {
         /// What happened.
         change: DeploymentChange,
     },
+}
+
+/// Why a task has failed a check. The errors of sockets and of HTTP are texts here, because the core knows no I/O.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ProbeError {
+    /// The framework does not know where to contact the task.
+    #[error("the address of its port is unknown")]
+    UnknownAddress,
+    /// There is no connection.
+    #[error("{address}: {error}")]
+    Connect {
+        /// The address that was contacted.
+        address: String,
+        /// What the system says.
+        error: String,
+    },
+    /// Only Docker's port proxy has accepted the connection.
+    #[error(
+        "{address}: the port is mapped, but nothing listens in the container; is the containerPort right, and does the program listen on 0.0.0.0?"
+    )]
+    OnlyProxyListens {
+        /// The address that was contacted.
+        address: String,
+    },
+    /// The request could not be sent, or the answer is no HTTP.
+    #[error("{0}")]
+    Request(String),
+    /// The status of the response means a failure.
+    #[error("HTTP status {status} from {url}")]
+    Status {
+        /// The HTTP status.
+        status: u16,
+        /// What was requested.
+        url: String,
+    },
+    /// The body of the response is incomplete.
+    #[error("the response broke off: {0}")]
+    BrokenBody(String),
+    /// The check has reached its time limit.
+    #[error("no answer within {} s", .0.as_secs_f64())]
+    Timeout(Duration),
 }

@@ -124,7 +124,7 @@ mod volumes_tests;
 
 pub use controllers::{RequestView, after_snapshot_restore};
 pub use health::http_health;
-pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeTarget};
+pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeError, ProbeTarget};
 pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};
 pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};
 pub use matcher::{Reject, RejectReason};

@@ -14,7 +14,7 @@ use super::health::{
     MAX_STARTUP_PROBE_PERIOD, MIN_PROBE_INTERVAL, STARTUP_PROBE_INTERVAL, address, task_port,
 };
 use super::instance_status::InstanceStatus;
-use super::io::{Effect, HttpRequest, HttpResponse};
+use super::io::{Effect, HttpRequest, HttpResponse, ProbeError};
 use super::state::Services;
 
 /// The status that `/v2` shows for a task that did not respond (Marathon's rule).
@@ -81,14 +81,14 @@ impl ReadinessStatus {
     fn record(
         &mut self,
         check: &ReadinessSpec,
-        response: Result<HttpResponse, String>,
+        response: Result<HttpResponse, ProbeError>,
         age: Duration,
         now: Mono,
     ) {
         let cause = match &response {
             Ok(response) if check.ready_statuses.contains(&response.status) => None,
             Ok(response) => Some(format!("its readiness check got the HTTP status {}", response.status)),
-            Err(problem) => Some(problem.clone()),
+            Err(problem) => Some(problem.to_string()),
         };
         // The task does not listen yet. Asking it soon again costs nothing, and spares the deployment a whole interval.
         let comes_up = response.is_err() && age < MAX_STARTUP_PROBE_PERIOD;
@@ -100,7 +100,7 @@ impl ReadinessStatus {
         let shown = response.unwrap_or_else(|problem| HttpResponse {
             status: NO_RESPONSE_STATUS,
             content_type: "text/plain".to_owned(),
-            body: problem,
+            body: problem.to_string(),
         });
         self.last_response = check.keeps_response.then_some(shown);
     }
@@ -132,7 +132,7 @@ impl InstanceStatus {
         let check = app.readiness.as_ref()?;
         let port = check.port_index.map(CheckedPort::Index);
         let Some(address) = port.and_then(|port| address(port, self)) else {
-            self.record_readiness(Err("the address of its port is unknown".to_owned()), now);
+            self.record_readiness(Err(ProbeError::UnknownAddress), now);
             return None;
         };
         Some(Effect::CheckReadiness {
@@ -145,7 +145,7 @@ impl InstanceStatus {
         })
     }
 
-    fn record_readiness(&mut self, response: Result<HttpResponse, String>, now: Mono) {
+    fn record_readiness(&mut self, response: Result<HttpResponse, ProbeError>, now: Mono) {
         let age = self.running_since.map_or(Duration::ZERO, |since| now.since(since));
         if let Some(check) = self.app.as_ref().and_then(|app| app.readiness.as_ref()) {
             self.readiness.record(check, response, age, now);
@@ -199,7 +199,7 @@ impl Services {
     pub(super) fn on_readiness_checked(
         &mut self,
         task_id: &str,
-        response: Result<HttpResponse, String>,
+        response: Result<HttpResponse, ProbeError>,
         now: Now,
     ) {
         let Some(instance) = self.instance_of(task_id) else { return };

@@ -3,6 +3,7 @@
 use mesita_api::v1::TaskState::{TaskKilled, TaskRunning};
 use serde_json::{Value, json};
 
+use super::ProbeError;
 use super::script_tests::{Script, app, seconds};
 use super::{Effect, HttpResponse, Input};
 
@@ -26,7 +27,7 @@ fn take_asked(script: &mut Script) -> Vec<String> {
 }
 
 fn answer(script: &mut Script, task_id: &str, response: Result<u16, &str>) {
-    let response = response.map(HttpResponse::empty).map_err(str::to_owned);
+    let response = response.map(HttpResponse::empty).map_err(|text| ProbeError::Request(text.to_owned()));
     script.handle(Input::ReadinessChecked { task_id: task_id.to_owned(), response });
     script.commit();
 }

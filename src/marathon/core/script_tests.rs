@@ -14,6 +14,7 @@ use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_state::{Action, AppVersion, Command, Instance, Plan, State};
 use serde_json::{Value, json};
 
+use super::ProbeError;
 use super::{Effect, Input, ProbeTarget, Services};
 
 /// Start time of every test in seconds, on the monotonic clock and on the wall clock. The two are unrelated.
@@ -377,7 +378,7 @@ impl Script {
     }
 
     /// Sends the same result for every health check that the core started.
-    pub(super) fn answer_probes(&mut self, result: &Result<(), String>) {
+    pub(super) fn answer_probes(&mut self, result: &Result<(), ProbeError>) {
         for (task_id, index, _) in self.take_probes() {
             self.handle(Input::Probed { task_id, index, result: result.clone() });
         }

@@ -31,11 +31,11 @@ use tokio::sync::{mpsc, oneshot};
 use self::observers::Observers;
 use super::changes::ChangeQueue;
 use super::handle::MasterHandles;
-use super::prober::{ProbeError, Prober};
+use super::prober::Prober;
 use super::requests::{self, Answer, Confinement, Proposal, RequestContext};
 use super::secrets::add_values;
 use super::waiting_requests::WaitingRequests;
-use crate::core::{Effect, Input, ServiceMetrics, Services};
+use crate::core::{Effect, Input, ProbeError, ServiceMetrics, Services};
 
 /// Most events of one kind to handle before the core settles, so that deadlines and requests do not wait long.
 const MAX_EVENT_BATCH: usize = 256;
@@ -344,9 +344,7 @@ impl ServiceLoop {
             LoopEvent::Probed { task_id, index, result } => {
                 term.waiting_requests.on_probed(&task_id);
                 match result {
-                    Some(result) => {
-                        Input::Probed { task_id, index, result: result.map_err(|error| error.to_string()) }
-                    }
+                    Some(result) => Input::Probed { task_id, index, result },
                     None => Input::ProbeIgnored { task_id, index },
                 }
             }
@@ -484,8 +482,7 @@ impl ServiceLoop {
                     term.await_input(async move {
                         let port = port.as_ref();
                         let response =
-                            prober.check_readiness(&request, port, timeout, needs_body, ready_status);
-                        let response = response.await.map_err(|error| error.to_string());
+                            prober.check_readiness(&request, port, timeout, needs_body, ready_status).await;
                         Some(Input::ReadinessChecked { task_id, response })
                     });
                 }

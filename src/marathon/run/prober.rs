@@ -14,13 +14,12 @@ use hyper::body::Incoming;
 use hyper::header;
 use mesita_api::discovery::TaskPort;
 use mesita_api::interfaces::{TaskConnection, TaskNetwork};
-use mesita_crypto::CheckError;
 use mesita_crypto::http_check::{self, CheckResponse};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-use crate::core::{HttpRequest, HttpResponse, ProbeTarget, http_health};
+use crate::core::{HttpRequest, HttpResponse, ProbeError, ProbeTarget, http_health};
 
 /// Most health checks that run at the same time (Marathon's limit).
 const MAX_CONCURRENT_PROBES: usize = 256;
@@ -32,25 +31,6 @@ const MAX_BODY_BYTES: usize = 16 * 1024;
 const CONTAINER_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest time that Docker's port proxy takes to close a connection that it cannot forward.
 const PROXY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Why a task has failed a check.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ProbeError {
-    #[error("{address}: {error}")]
-    Connect { address: String, error: io::Error },
-    #[error(
-        "{address}: the port is mapped, but nothing listens in the container; is the containerPort right, and does the program listen on 0.0.0.0?"
-    )]
-    OnlyProxyListens { address: String },
-    #[error(transparent)]
-    Request(#[from] CheckError),
-    #[error("HTTP status {status} from {url}")]
-    Status { status: u16, url: String },
-    #[error("the response broke off: {0}")]
-    BrokenBody(hyper::Error),
-    #[error("no answer within {} s", .0.as_secs_f64())]
-    Timeout(Duration),
-}
 
 /// Runs health checks.
 #[derive(Clone, Debug)]
@@ -145,7 +125,8 @@ pub struct NetworkProber {
 impl NetworkProber {
     /// Connects to a port of a task, which has this address.
     async fn connect(&self, address: &str, port: Option<&TaskPort>) -> Result<TaskConnection, ProbeError> {
-        let failed = |error: io::Error| ProbeError::Connect { address: address.to_owned(), error };
+        let failed =
+            |error: io::Error| ProbeError::Connect { address: address.to_owned(), error: error.to_string() };
         for network in [&self.containers, &self.tasks] {
             if let (Some(network), Some(port)) = (network, port)
                 && let Some(connected) = network.connect_to_task(port).await
@@ -204,7 +185,7 @@ impl NetworkProber {
         let connection = self.connect(&request.address, port).await?;
         http_check::get(connection.stream, request.uses_tls, &request.address, &request.path)
             .await
-            .map_err(ProbeError::Request)
+            .map_err(|error| ProbeError::Request(error.to_string()))
     }
 }
 
@@ -229,7 +210,7 @@ async fn beginning(body: &mut Incoming) -> Result<String, ProbeError> {
     while bytes.len() < MAX_BODY_BYTES
         && let Some(frame) = body.frame().await
     {
-        let frame = frame.map_err(ProbeError::BrokenBody)?;
+        let frame = frame.map_err(|error| ProbeError::BrokenBody(error.to_string()))?;
         // Other frames are trailers.
         if let Ok(data) = frame.into_data() {
             bytes.extend_from_slice(&data);

@@ -105,13 +105,18 @@ pub(super) struct Seconds(pub(super) Duration);
 #[serde(try_from = "String")]
 pub(super) struct Base64(pub(super) Vec<u8>);
 
-impl TryFrom<f64> for Seconds {
-    type Error = String;
+/// A number of seconds is negative or too large.
+#[derive(Debug, thiserror::Error)]
+#[error("{seconds} is not a time in seconds")]
+pub(super) struct InvalidSeconds {
+    seconds: f64,
+}
 
-    fn try_from(seconds: f64) -> Result<Self, String> {
-        Duration::try_from_secs_f64(seconds)
-            .map(Self)
-            .map_err(|_| format!("{seconds} is not a time in seconds"))
+impl TryFrom<f64> for Seconds {
+    type Error = InvalidSeconds;
+
+    fn try_from(seconds: f64) -> Result<Self, InvalidSeconds> {
+        Duration::try_from_secs_f64(seconds).map(Self).map_err(|_| InvalidSeconds { seconds })
     }
 }
 

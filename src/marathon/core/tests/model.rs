@@ -14,6 +14,7 @@ use mesita_definitions::{AppSpec, RestartPolicy, UnknownKeys, check, read};
 use mesita_state::{AppVersion, Command, Instance, Plan, State};
 use serde_json::{Value, json};
 
+use crate::core::ProbeError;
 use crate::core::{DeploymentChange, Effect, Input, Services, plan};
 
 /// A change that a user requests. The model plans it at its commit.
@@ -578,7 +579,7 @@ impl Model {
 
     pub(super) fn probed(&mut self, well: bool) {
         let Some((task_id, index)) = self.probes.pop() else { return };
-        let result = if well { Ok(()) } else { Err("refused".to_owned()) };
+        let result = if well { Ok(()) } else { Err(ProbeError::Request("refused".to_owned())) };
         self.handle(Input::Probed { task_id, index, result });
     }
 

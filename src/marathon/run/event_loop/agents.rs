@@ -49,9 +49,7 @@ impl ServiceLoop {
                     );
                     Ok(Pruned { problems: vec![problem], ..Pruned::default() })
                 }
-                None => {
-                    operator.prune(agent_id.clone().into(), request).await.map_err(|error| error.to_string())
-                }
+                None => operator.prune(agent_id.clone().into(), request).await,
             };
             Some(Input::Pruned { round, agent_id, result })
         });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::ApiError;
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
     Apply, FailureCause, Goal, LEASE_SECONDS, OneOff, ProjectChange, Prune, Pruned, Receipt, Recreate,
@@ -86,7 +87,7 @@ impl Script {
     }
 
     /// Answers the requests to agents, and returns them.
-    pub(super) fn answer_prunes(&mut self, result: &Result<Pruned, String>) -> Vec<Prune> {
+    pub(super) fn answer_prunes(&mut self, result: &Result<Pruned, ApiError>) -> Vec<Prune> {
         let mut requests = Vec::new();
         for effect in std::mem::take(&mut self.effects) {
             if let Effect::Prune { round, agent_id, request } = effect {
@@ -259,7 +260,7 @@ fn a_new_leader_finishes_a_deletion() {
     script.effects.clear();
     script.new_term();
     script.settle();
-    assert_eq!(script.answer_prunes(&Err("not connected".to_owned())).len(), 1);
+    assert_eq!(script.answer_prunes(&Err(ApiError::Unavailable("not connected".to_owned()))).len(), 1);
     assert!(project_status(&script.core, "shop", script.now.mono).is_some());
     script.run_for(seconds(1));
     let asked = script.answer_prunes(&Ok(Pruned::default()));
