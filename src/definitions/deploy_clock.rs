@@ -5,9 +5,6 @@ use std::time::Duration;
 
 use mesita_base::time::Mono;
 
-/// The member of the answer to `/v2/explain/ID` that has the [`StoppingTasks`], if there are any.
-pub const STOPPING_TASKS: &str = "stoppingTasks";
-
 /// Time beyond its grace period in which a task counts as stopping: for its hooks, and for SIGKILL on a busy machine. A task
 /// that takes longer is stuck, and the clock runs again.
 const KILL_MARGIN: Duration = Duration::from_secs(30);

@@ -47,7 +47,7 @@ pub use coexist::{
 };
 pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};
-pub use deploy_clock::{DeployClock, STOPPING_TASKS, StoppingTasks};
+pub use deploy_clock::{DeployClock, StoppingTasks};
 pub use error::{DependencyError, FileError, NameError};
 pub use group_documents::GroupDocument;
 pub use groups::{Group, Groups, ids_below, is_in_group, role_of_group, shared_ids_below};

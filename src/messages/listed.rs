@@ -1,4 +1,4 @@
-//! Apps as `/v2/apps` lists them: the parts of the definition and of the state that our own clients need.
+//! Apps, groups and schedules of backups as `/v2` lists them: the parts that our own clients need.
 //!
 //! The answer may come from any version of mesita or Marathon. It may also contain a damaged definition, which users must
 //! still be able to list and remove. So clients read it with [`readable_part`], and not as strictly as a new definition.
@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use mesita_api::jobs::Time;
 use mesita_api::marathon::{Container, PortDefinition, PortMapping, SecretSource};
+use mesita_api::retention::Retention;
+use mesita_api::transfers::ScheduleRequest;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
@@ -59,6 +61,73 @@ pub struct ListedApp {
 pub struct VersionInfo {
     /// The last change, apart from those of the number of instances.
     pub last_config_change_at: Option<Time>,
+}
+
+/// What clients read of a [`GroupStatus`](crate::apps::GroupStatus). Definitions stay JSON, because clients pass them on.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GroupTree {
+    /// Its absolute path.
+    pub id: Option<String>,
+    /// The absolute paths of what all its services need.
+    pub dependencies: Vec<String>,
+    /// Whether its name is the default role of its services.
+    pub enforce_role: bool,
+    /// The definitions of its own apps, with what the request has embedded.
+    pub apps: Vec<Value>,
+    /// Its own pods.
+    pub pods: Vec<PodInGroup>,
+    /// The groups directly in it.
+    pub groups: Vec<GroupTree>,
+}
+
+/// The status of a pod in a [`GroupTree`].
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PodInGroup {
+    /// Its definition.
+    pub spec: Value,
+}
+
+/// What clients read of an app or a pod in a [`GroupTree`].
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ServiceOutline {
+    /// Its absolute path.
+    pub id: Option<String>,
+    /// Its role in Mesos. Early versions of Marathon write none.
+    pub role: Option<String>,
+    /// Number of instances that an app should have.
+    pub instances: u32,
+    /// The same for a pod.
+    pub scaling: ListedScaling,
+    /// The tasks of an app. `None` if the request did not embed them.
+    pub tasks: Option<Vec<Task>>,
+}
+
+/// The size of a pod.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ListedScaling {
+    /// Number of instances that it should have.
+    pub instances: u32,
+}
+
+/// What clients read of a [`ScheduleStatus`](crate::operations::ScheduleStatus).
+#[derive(Debug, Default, Deserialize)]
+pub struct ListedSchedule {
+    /// The name of its volume.
+    pub volume: String,
+    /// Its number among the schedules of that volume. Earlier versions write none.
+    pub number: Option<u32>,
+    /// What the user has asked for.
+    pub schedule: Option<ScheduleRequest>,
+    /// The backups that stay. Earlier versions write only the number in `schedule`.
+    pub retention: Option<Retention>,
+    /// When its next backup is due (RFC 3339).
+    pub next: Option<String>,
+    /// Why its last backup has failed.
+    pub failure: Option<String>,
 }
 
 impl ListedApp {

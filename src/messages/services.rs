@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesita_api::marathon::{Explanation, ServiceFacts};
 use mesita_api::replicas::Role;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The status of a service in one word. If several apply, the first one counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -89,14 +89,14 @@ pub struct Diagnosis {
 }
 
 /// The answer to `GET /v2/explain/{id}`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DetailedExplanation {
     /// What the list of all explanations has, too.
     #[serde(flatten)]
     pub explanation: Explanation,
-    /// The ids of the tasks that a change is ending, each with its grace period in seconds.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    /// The ids of the tasks that a change is ending, each with its grace period in seconds. Earlier versions name none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stopping_tasks: BTreeMap<String, u64>,
 }
 

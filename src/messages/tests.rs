@@ -5,7 +5,7 @@ use crate::apps::{AppCounts, AppStatus};
 use crate::deployments::DeploymentId;
 use crate::listed::{ListedApp, readable_part};
 use crate::queue::QueueItem;
-use crate::services::{Diagnosis, ServiceStatus, ServiceSummary};
+use crate::services::{DetailedExplanation, Diagnosis, ServiceStatus, ServiceSummary};
 use crate::tasks::{CheckResult, Task, TaskFailure};
 use crate::{Document, TypedResponse};
 
@@ -108,4 +108,15 @@ fn a_queue_item_of_another_version_keeps_its_app_and_its_delay() {
     }));
     assert_eq!(item.app.unwrap().definition.id(), Some("/a"));
     assert!(item.delay.unwrap().overdue);
+}
+
+#[test]
+fn explanations_are_read_with_and_without_stopping_tasks() {
+    let earlier = json!({ "id": "/web", "recentEnds": 2, "unknown": true });
+    let mut read: DetailedExplanation = serde_json::from_value(earlier).expect("readable");
+    assert_eq!(read.explanation.recent_ends, 2);
+    assert!(read.stopping_tasks.is_empty());
+
+    read.stopping_tasks.insert("web.1".to_owned(), 30);
+    assert_eq!(serde_json::from_value::<DetailedExplanation>(json!(read)).expect("readable"), read);
 }

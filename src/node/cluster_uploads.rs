@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mesita_api::cluster_backups::ClusterSchedule;
 use mesita_api::transfers::Bucket;
 use mesita_volumes::ProgressMeter;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 /// The running uploads of one master, by the JSON of their buckets. Clones share them.
@@ -29,11 +31,14 @@ impl ClusterUploads {
         ClusterUpload { meter, key, all: self.clone() }
     }
 
-    /// Adds the member `upload` to each bucket in the list of backups that has one.
+    /// Adds the member `upload` to each bucket in the list of backups that has one. The list is JSON, because the released
+    /// trait `MarathonApi` returns that.
     pub(crate) fn add_progress(&self, backups: &mut Value) {
         let Some(Value::Array(schedules)) = backups.get_mut("cluster") else { return };
         for schedule in schedules {
-            if let Some(meter) = self.meters().get(&schedule["last"]["bucket"].to_string()) {
+            // This cannot fail: the same process has rendered the entry from this type.
+            let Ok(ClusterSchedule { last, .. }) = ClusterSchedule::deserialize(&*schedule) else { continue };
+            if let Some(meter) = self.meters().get(&json!(last.bucket).to_string()) {
                 schedule["upload"] = json!(meter.read());
             }
         }
@@ -61,7 +66,10 @@ mod tests {
     }
 
     fn listed_bytes(uploads: &ClusterUploads) -> [Option<u64>; 2] {
-        let schedules = ["one", "two"].map(|name| json!({ "last": { "bucket": bucket(name) } }));
+        let schedules = ["one", "two"].map(|name| {
+            let last = json!({ "bucket": bucket(name), "backups": [], "files": {} });
+            json!({ "last": last, "keep": {}, "timeZone": "UTC", "newestBackups": [], "isDue": true })
+        });
         let mut backups = json!({ "cluster": schedules });
         uploads.add_progress(&mut backups);
         [0, 1].map(|index| backups["cluster"][index]["upload"]["bytes"].as_u64())

@@ -6,6 +6,8 @@ use mesita_api::marathon::Detail;
 use mesita_api::resources::volume_directory;
 use mesita_base::id::Role;
 use mesita_definitions::{AppSpec, UnknownKeys, check, check_pod, read, read_pod};
+use mesita_messages::listed::{GroupTree, ServiceOutline, readable_part};
+use mesita_messages::tasks::Task;
 use serde_json::{Value, json};
 
 /// A group with the services that are directly in it.
@@ -32,35 +34,34 @@ pub struct ListedService {
     pub definition: Value,
 }
 
-fn list<'a>(object: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    object[key].as_array().into_iter().flatten()
-}
-
 impl ListedGroup {
     /// Lists a group and all groups in it, the outermost first.
     pub fn all(root: &Value) -> Vec<Self> {
-        let service = |definition: &Value, is_pod: bool| {
-            let id = definition["id"].as_str()?.to_owned();
-            Some(ListedService { id, is_pod, definition: definition.clone() })
+        Self::flatten(readable_part(root))
+    }
+
+    fn flatten(tree: GroupTree) -> Vec<Self> {
+        let service = |definition: Value, is_pod: bool| {
+            let id = readable_part::<ServiceOutline>(&definition).id?;
+            Some(ListedService { id, is_pod, definition })
         };
-        let apps = list(root, "apps").filter_map(|app| service(app, false));
-        // Groups list the status of each pod, which contains its definition.
-        let pods = list(root, "pods").filter_map(|pod| service(pod.get("spec")?, true));
+        let apps = tree.apps.into_iter().filter_map(|app| service(app, false));
+        let pods = tree.pods.into_iter().filter_map(|pod| service(pod.spec, true));
         let group = Self {
-            path: root["id"].as_str().unwrap_or("/").to_owned(),
-            dependencies: list(root, "dependencies").filter_map(Value::as_str).map(str::to_owned).collect(),
-            enforces_role: root["enforceRole"] == true,
+            path: tree.id.unwrap_or_else(|| "/".to_owned()),
+            dependencies: tree.dependencies,
+            enforces_role: tree.enforce_role,
             services: apps.chain(pods).collect(),
         };
-        std::iter::once(group).chain(list(root, "groups").flat_map(Self::all)).collect()
+        std::iter::once(group).chain(tree.groups.into_iter().flat_map(Self::flatten)).collect()
     }
 }
 
 impl ListedService {
     /// The number of instances that should run.
     pub fn instances(&self) -> u32 {
-        let scaling = if self.is_pod { &self.definition["scaling"] } else { &self.definition };
-        scaling["instances"].as_u64().and_then(|count| u32::try_from(count).ok()).unwrap_or_default()
+        let outline = self.outline();
+        if self.is_pod { outline.scaling.instances } else { outline.instances }
     }
 
     /// The definition with another number of instances, and without its version.
@@ -110,29 +111,35 @@ impl ListedService {
 
     /// Whether the service should run, but none of its tasks does. False for pods, whose tasks Marathon does not list.
     pub fn fails(&self) -> bool {
-        let is_running = |task: &Value| task["state"].as_str().is_none_or(|state| state == "TASK_RUNNING");
-        self.instances() > 0
-            && self.definition["tasks"].is_array()
-            && !list(&self.definition, "tasks").any(is_running)
+        // Early versions of Marathon write no state.
+        let is_running = |task: &Task| task.state.is_empty() || task.state == "TASK_RUNNING";
+        self.instances() > 0 && self.outline().tasks.is_some_and(|tasks| !tasks.iter().any(is_running))
     }
 
     /// The machines that run tasks of the service. Marathon does not list those of a pod.
-    pub fn hosts(&self) -> BTreeSet<&str> {
-        list(&self.definition, "tasks").filter_map(|task| task["host"].as_str()).collect()
+    pub fn hosts(&self) -> BTreeSet<String> {
+        let tasks = self.outline().tasks.into_iter().flatten();
+        tasks.map(|task| task.host).filter(|host| !host.is_empty()).collect()
     }
 
     /// Where Mesos has the persistent volumes of the tasks: the machine, and the directory below the work directory of
     /// the agent.
-    pub fn persistent_volumes(&self) -> Vec<(&str, String)> {
-        let role = Role::new(self.definition["role"].as_str().unwrap_or("*"));
+    pub fn persistent_volumes(&self) -> Vec<(String, String)> {
+        let outline = self.outline();
+        let role = Role::new(outline.role.as_deref().unwrap_or("*"));
         let mut found = Vec::new();
-        for task in list(&self.definition, "tasks") {
-            for id in list(task, "localVolumes").filter_map(|volume| volume["persistenceId"].as_str()) {
-                let directory = volume_directory(&role, id).display().to_string();
-                found.push((task["host"].as_str().unwrap_or("its machine"), directory));
+        for task in outline.tasks.iter().flatten() {
+            let host = if task.host.is_empty() { "its machine" } else { &task.host };
+            for volume in task.local_volumes.iter().filter(|volume| !volume.persistence_id.is_empty()) {
+                let directory = volume_directory(&role, &volume.persistence_id).display().to_string();
+                found.push((host.to_owned(), directory));
             }
         }
         found
+    }
+
+    fn outline(&self) -> ServiceOutline {
+        readable_part(&self.definition)
     }
 }
 
@@ -158,6 +165,25 @@ mod tests {
         assert_eq!(found.collect::<Vec<_>>(), [(false, 3), (true, 2)]);
         let scaled = groups[1].services[1].with_instances(0);
         assert_eq!(scaled["scaling"], json!({ "kind": "fixed", "instances": 0 }));
+    }
+
+    #[test]
+    fn tasks_with_absent_or_unreadable_members_still_count() {
+        let with = |tasks: Value| {
+            let definition = json!({ "id": "/db", "instances": 1, "role": null, "tasks": tasks });
+            ListedService { id: "/db".to_owned(), is_pod: false, definition }
+        };
+        assert!(with(json!([])).fails());
+        assert!(with(json!([{ "state": "TASK_STAGING" }])).fails());
+        assert!(!with(Value::Null).fails(), "the tasks are not known");
+
+        let damaged = json!({ "host": "one", "state": null, "version": 7 });
+        let without_host = json!({ "state": "TASK_LOST", "localVolumes": [{}, { "persistenceId": "v" }] });
+        let service = with(json!([damaged, without_host]));
+        assert!(!service.fails());
+        assert_eq!(Vec::from_iter(service.hosts()), ["one"]);
+        let directory = volume_directory(&Role::new("*"), "v").display().to_string();
+        assert_eq!(service.persistent_volumes(), [("its machine".to_owned(), directory)]);
     }
 
     #[test]

@@ -59,7 +59,7 @@ impl Problem {
 
     /// The data of a service that must be where its instances start. `is_blocking` if they would start now.
     pub(super) fn of_data(source: &ListedService, spec: Option<&AppSpec>, is_blocking: bool) -> Vec<Self> {
-        let hosts: Vec<&str> = source.hosts().into_iter().collect();
+        let hosts: Vec<String> = source.hosts().into_iter().collect();
         let hosts = if hosts.is_empty() { "its old machine".to_owned() } else { hosts.join(", ") };
         let written = spec.into_iter().flat_map(data_on_host).filter(|(_, is_written)| *is_written);
         let written = written.map(|(name, _)| format!("{name} on {hosts}"));

@@ -15,7 +15,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
 use mesita_client::services::operations::{BackupList, OperationClient};
 use mesita_client::{ClientError, Result};
-use mesita_messages::listed::readable_part;
+use mesita_messages::listed::{ListedSchedule, readable_part};
 use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};
@@ -190,8 +190,10 @@ pub(super) async fn backup(arguments: BackupArgs, target: &Target, printer: Prin
             }
             None => operations.remove_schedule(&volume, no_schedule.flatten()).await?,
         }
-        let mut report = listing(operations.backups().await?, Some(&volume));
-        report.lines = schedule_lines(&report.json["schedules"]);
+        let listed = operations.backups().await?;
+        let lines = schedule_lines(&schedules_of(&listed, Some(&volume)));
+        let mut report = listing(listed, Some(&volume));
+        report.lines = lines;
         if report.lines.is_empty() {
             report.lines.push(format!("{volume} has no schedule any more; its backups stay"));
         }
@@ -394,7 +396,8 @@ pub(super) async fn list(
 }
 
 fn listing(listed: BackupList, volume: Option<&str>) -> Report {
-    let BackupList { mut backups, mut schedules, cluster, mut unloaded, unreadable, .. } = listed;
+    let schedules = schedules_of(&listed, volume);
+    let BackupList { mut backups, cluster, mut unloaded, unreadable, .. } = listed;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
     let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE", "VERIFIED"]), now());
     for backup @ Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in
@@ -420,9 +423,8 @@ fn listing(listed: BackupList, volume: Option<&str>) -> Report {
     let numbers = backups.iter().map(|backup| backup.number.to_string()).collect();
     let mut report =
         Report::table("backups", backups.iter().map(|backup| json!(backup)).collect(), &table, numbers);
-    schedules.retain(|one| volume.is_none_or(|name| readable_part::<ListedSchedule>(one).volume == name));
+    report.lines.extend(schedule_lines(&schedules));
     report.json["schedules"] = schedules.into();
-    report.lines.extend(schedule_lines(&report.json["schedules"]));
     unloaded.retain(|name, _| volume.is_none_or(|volume| volume == name));
     report.json["neverLoaded"] = unloaded.keys().cloned().collect();
     report.lines.extend(unreadable.values().chain(unloaded.values()).map(|text| format!("warning: {text}")));
@@ -447,18 +449,14 @@ fn listing(listed: BackupList, volume: Option<&str>) -> Report {
     report
 }
 
-/// A schedule in a [`BackupList`]. Earlier versions write no `number` and no `retention`.
-#[derive(Default, serde::Deserialize)]
-struct ListedSchedule {
-    volume: String,
-    number: Option<u32>,
-    schedule: Option<ScheduleRequest>,
-    retention: Option<Retention>,
-    next: Option<String>,
-    failure: Option<String>,
+/// The schedules of one volume, or of all, as the cluster's version writes them.
+fn schedules_of(listed: &BackupList, volume: Option<&str>) -> Vec<Value> {
+    let mut schedules = listed.schedules.clone();
+    schedules.retain(|one| volume.is_none_or(|name| readable_part::<ListedSchedule>(one).volume == name));
+    schedules
 }
 
-fn schedule_lines(schedules: &Value) -> Vec<String> {
+fn schedule_lines(schedules: &[Value]) -> Vec<String> {
     let lines = |ListedSchedule { volume, number, schedule, retention, next, failure }| {
         let ScheduleRequest { cron, time_zone, keep, store, .. } = schedule?;
         let (store, next) = (store.to_string(), next.as_deref().unwrap_or("never"));
@@ -472,7 +470,7 @@ fn schedule_lines(schedules: &Value) -> Vec<String> {
             .map(|failure| format!("warning: the last scheduled backup of {volume} has failed: {failure}"));
         Some(std::iter::once(first).chain(failure))
     };
-    readable_part::<Vec<ListedSchedule>>(schedules).into_iter().filter_map(lines).flatten().collect()
+    schedules.iter().map(readable_part::<ListedSchedule>).filter_map(lines).flatten().collect()
 }
 
 #[cfg(test)]

@@ -9,11 +9,12 @@ use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::{Detail, Explanation};
 use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
-use mesita_definitions::AppSpec;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
+use mesita_definitions::{AppSpec, StoppingTasks};
 use mesita_messages::deployments::{DeploymentId, StartedDeployment};
 use mesita_messages::listed::readable_part;
 use mesita_messages::queue::QueueItem;
+use mesita_messages::services::DetailedExplanation;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -424,7 +425,7 @@ impl MarathonClient {
         Ok(body.as_array().map(Vec::as_slice).unwrap_or_default().iter().map(Deployment::from_json).collect())
     }
 
-    /// Asks the cluster why a service is not running as it should.
+    /// Asks the cluster why a service is not running as it should. Returns the answer as its version writes it, for `--json`.
     pub async fn explain(&self, id: &str) -> Result<Value> {
         self.get(&format!("/v2/explain{id}")).await
     }
@@ -432,6 +433,11 @@ impl MarathonClient {
     /// The same as a type.
     pub async fn explanation(&self, id: &str) -> Result<Explanation> {
         typed(self.explain(id).await?)
+    }
+
+    /// The tasks that the release or the deployment of a service is ending.
+    pub async fn stopping_tasks(&self, id: &str) -> Result<StoppingTasks> {
+        Ok(typed::<DetailedExplanation>(self.explain(id).await?)?.stopping_tasks)
     }
 
     /// The explanations of all services. Marathon has none.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesita_base::time::Mono;
 use mesita_client::Result;
 use mesita_client::services::client::{Change, MarathonClient, Wanted};
-use mesita_definitions::{DeployClock, STOPPING_TASKS, StoppingTasks};
+use mesita_definitions::{DeployClock, StoppingTasks};
 use tokio::time::Instant;
 
 /// Number of times in a timeout that the cluster is asked for the tasks that are ending. The clock is that exact.
@@ -44,7 +44,7 @@ async fn stopping_tasks(services: &MarathonClient, change: &Change) -> Result<St
         ids.retain(|id| deployments.iter().any(|deployment| deployment.services.contains(id)));
     }
     match ids.first() {
-        Some(id) => mesita_client::services::client::member(services.explain(id).await?, STOPPING_TASKS),
+        Some(id) => services.stopping_tasks(id).await,
         None => Ok(StoppingTasks::new()),
     }
 }
