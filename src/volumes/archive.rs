@@ -11,15 +11,16 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use mesita_api::transfers::{ENCRYPTED_SUFFIX, own_volume};
 use mesita_api::volume_orders::{DataSize, TransferError};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode, percent_encode};
-use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use tar::{EntryType, Header};
 
 use crate::apply::Applier;
 use crate::blocks::{BLOCK_BYTES, block_length};
 use crate::entry::{Attribute, Entry, FileKind, below};
+use crate::fan_out::{Branch, Outcomes, fan_out};
 use crate::read_ahead::ReadAhead;
 use crate::tar_reader::{Member, TAR_BLOCK_BYTES, TarReader};
+use crate::trailer::{DigestingWriter, ends_with_trailer};
 use crate::walk::WalkedFile;
 use crate::{ProgressMeter, Result, failed, measure};
 
@@ -29,6 +30,8 @@ pub(crate) const FORMAT: u32 = 1;
 /// The version of an archive whose volume has a database dump instead of its files. A program that knows no dumps must refuse it.
 pub(crate) const DUMP_FORMAT: u32 = 2;
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
+/// The most bytes that a restore passes from one thread to the next at once.
+const PIECE_BYTES: usize = 256 << 10;
 /// The pax keys of extended attributes: that of GNU tar, and that of libarchive, which can hold any name and value.
 const PLAIN_ATTRIBUTE: &str = "SCHILY.xattr.";
 const ENCODED_ATTRIBUTE: &str = "LIBARCHIVE.xattr.";
@@ -55,52 +58,17 @@ pub struct Manifest {
     pub bytes: u64,
 }
 
-/// Counts and digests the bytes that pass.
-struct DigestedStream<'a, T> {
-    inner: T,
-    digest: Context,
-    bytes: u64,
+/// Counts the bytes that pass, and fails once the work is cancelled.
+struct MeteredReader<'a> {
+    inner: &'a mut dyn Read,
     meter: &'a ProgressMeter,
-    /// Why `inner` has failed. That says nothing about the archive.
-    failure: Option<TransferError>,
 }
 
-impl<'a, T> DigestedStream<'a, T> {
-    fn new(inner: T, meter: &'a ProgressMeter) -> Self {
-        Self { inner, digest: Context::new(&SHA256), bytes: 0, meter, failure: None }
-    }
-
-    fn count(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.digest.update(data);
-        self.bytes += data.len() as u64;
-        self.meter.advance(data.len() as u64).map_err(io::Error::other)?;
-        Ok(data.len())
-    }
-
-    fn trailer(&self) -> Vec<u8> {
-        let digest: String = mesita_base::text::hex(self.digest.clone().finish().as_ref());
-        let mut block = format!("sha256 {digest}\n").into_bytes();
-        block.resize(TAR_BLOCK_BYTES, 0);
-        block
-    }
-}
-
-impl<W: Write> Write for DigestedStream<'_, W> {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let count = self.inner.write(data)?;
-        self.count(&data[..count])
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
-}
-
-impl<R: Read> Read for DigestedStream<'_, R> {
+impl Read for MeteredReader<'_> {
     fn read(&mut self, data: &mut [u8]) -> io::Result<usize> {
-        self.inner.read(data).and_then(|count| self.count(&data[..count])).map_err(|error| {
-            io::Error::other(self.failure.insert(failed("read", Path::new("the backup"), error)).clone())
-        })
+        let count = self.inner.read(data)?;
+        self.meter.advance(count as u64).map_err(io::Error::other)?;
+        Ok(count)
     }
 }
 
@@ -123,7 +91,7 @@ pub(crate) fn write_in_format(
     meter.begin("writing the archive", bytes);
     let unwritten = |error| failed("write", Path::new("the backup"), error);
     let mut builder =
-        tar::Builder::new(DigestedStream::new(io::BufWriter::with_capacity(BLOCK_BYTES, to), meter));
+        tar::Builder::new(DigestingWriter::new(io::BufWriter::with_capacity(BLOCK_BYTES, to), meter));
     let manifest =
         Manifest { format, volumes: volumes.iter().map(|(name, _)| name.clone()).collect(), bytes };
     let text = serde_json::json!(manifest).to_string();
@@ -138,10 +106,8 @@ pub(crate) fn write_in_format(
             append(&mut builder, Path::new(name), found).map_err(|error| failed("archive", &path, error))?;
         }
     }
-    let mut written = builder.into_inner().map_err(unwritten)?;
-    let trailer = written.trailer();
-    written.write_all(&trailer).and_then(|()| written.flush()).map_err(unwritten)?;
-    Ok(DataSize { bytes: written.bytes, ..DataSize::default() })
+    let bytes = builder.into_inner().and_then(DigestingWriter::finish).map_err(unwritten)?;
+    Ok(DataSize { bytes, ..DataSize::default() })
 }
 
 fn header_of(entry: &Entry) -> io::Result<Header> {
@@ -212,8 +178,9 @@ fn append_long_target(builder: &mut tar::Builder<impl Write>, target: &[u8]) -> 
 /// # Errors
 /// The archive is damaged or lacks a volume, `from` fails, or a file cannot be written.
 pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMeter) -> Result<Manifest> {
-    let mut source = DigestedStream::new(io::BufReader::with_capacity(BLOCK_BYTES, from), meter);
-    let start = source.inner.fill_buf().map_err(|error| failed("read", Path::new("the backup"), error))?;
+    let unreadable = |error| failed("read", Path::new("the backup"), error);
+    let mut source = io::BufReader::with_capacity(PIECE_BYTES, from);
+    let start = source.fill_buf().map_err(unreadable)?;
     if start.is_empty() {
         return Err(damaged("it is empty"));
     }
@@ -222,15 +189,27 @@ pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Progress
             "the backup is encrypted, so its name must end with {ENCRYPTED_SUFFIX}; rename it"
         )));
     }
-    let checked = unpack(&mut source, volumes, meter).and_then(|manifest| {
-        // The reader of tar stops after the first of the two empty blocks.
-        source.read_exact(&mut [0; TAR_BLOCK_BYTES]).map_err(damaged)?;
-        let expected = source.trailer();
-        let mut rest = Vec::new();
-        source.by_ref().take(TAR_BLOCK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(damaged)?;
-        if rest == expected { Ok(manifest) } else { Err(damaged("its checksum does not match")) }
-    });
-    checked.map_err(|error| source.failure.unwrap_or(error))
+    let unpacking =
+        |mut bytes: Branch| unpack(&mut MeteredReader { inner: &mut bytes, meter }, volumes, meter);
+    let checking = |bytes: Branch| ends_with_trailer(bytes.into_pieces());
+    let Outcomes { source, first: unpacked, second: is_intact } =
+        fan_out(&mut source, unpacking, checking).map_err(unreadable)?;
+    // A failed source or a cancellation says nothing about the archive.
+    source.map_err(unreadable)?;
+    meter.advance(0)?;
+    let manifest = unpacked?;
+    if is_intact { Ok(manifest) } else { Err(wrong_checksum()) }
+}
+
+fn wrong_checksum() -> TransferError {
+    damaged("its checksum does not match")
+}
+
+/// Reads what follows the members: the second of the two empty blocks, the trailer, and nothing else.
+fn read_end(from: &mut dyn Read) -> Result<()> {
+    let expected = 2 * TAR_BLOCK_BYTES as u64;
+    let found = io::copy(&mut from.take(expected + 1), &mut io::sink()).map_err(damaged)?;
+    if found == expected { Ok(()) } else { Err(wrong_checksum()) }
 }
 
 pub(crate) fn damaged(problem: impl std::fmt::Display) -> TransferError {
@@ -273,6 +252,7 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
             }
         }
     }
+    read_end(from)?;
     appliers.into_iter().try_for_each(|(_, applier)| applier.finish()?.wait())?;
     Ok(manifest)
 }

@@ -26,6 +26,7 @@ mod directories;
 pub mod encryption;
 mod entry;
 mod error;
+mod fan_out;
 pub mod files;
 pub mod link;
 mod meter;
@@ -38,6 +39,7 @@ mod send;
 mod tar_reader;
 #[cfg(test)]
 mod tests;
+mod trailer;
 mod walk;
 pub mod worker;
 mod write_back;
