@@ -86,7 +86,12 @@ impl Drop for Project {
     }
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
         return;
@@ -94,7 +99,7 @@ fn main() {
     row("work", "Docker Compose", "mesita compose", "mesita", "target");
     row("---", "---", "---", "---", "---");
     if let Some(obstacle) = notes::obstacle() {
-        return row("skipped", &obstacle, "", "", "");
+        return support::skip("the stack `notes`", &obstacle);
     }
     let project =
         Project { state: tempfile::tempdir().unwrap(), name: format!("notes{}", std::process::id()) };

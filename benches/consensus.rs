@@ -274,7 +274,7 @@ async fn measure(work: &str, floor: Floor, voters: &Voters) {
 /// process.
 async fn etcd(floor: Floor, parent: &Path) {
     if !on_path("etcd") {
-        row("etcd, 3 voters", "", "not measured: no `etcd` on PATH", "", "");
+        support::skip("etcd, 3 voters", "no `etcd` on PATH");
         return;
     }
     let etcd = Etcd::start(parent).await;
@@ -336,7 +336,12 @@ async fn all(parent: &Path) {
     etcd(Floor::measure(parent), parent).await;
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
         return;

@@ -176,7 +176,7 @@ async fn nodes(parent: &Path, by: Signal) {
 
 async fn etcd(parent: &Path) {
     if !on_path("etcd") {
-        row("etcd, leader killed", "", "not measured: no `etcd` on PATH", "", "");
+        support::skip("etcd, leader killed", "no `etcd` on PATH");
         return;
     }
     let mut etcd = Etcd::start(parent).await;
@@ -206,7 +206,12 @@ async fn etcd(parent: &Path) {
     row("etcd, leader killed (kill -9), until a put succeeds", "", &spread(&mut times), "", "");
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
         return;

@@ -345,7 +345,8 @@ fn print((protocol, path, slow): Load, proxies: &[Proxy], figures: &[[f64; 2]]) 
         let Some([their_rate, their_p99]) =
             proxies.iter().position(|proxy| proxy.name == name).map(|at| figures[at])
         else {
-            row(&work, &format!("{name} is not on PATH"), &ours.join(", p99 "), "", targets[0]);
+            row(&work, "", &ours.join(", p99 "), "", targets[0]);
+            support::skip(name, "it is not on PATH");
             continue;
         };
         row(
@@ -365,7 +366,12 @@ fn print((protocol, path, slow): Load, proxies: &[Proxy], figures: &[[f64; 2]]) 
     }
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     let seconds = std::env::var("MESITA_BENCH_SECONDS").map_or(DEFAULT_SECONDS, |text| text.parse().unwrap());
     let (folder, own) =
         (tempfile::tempdir().unwrap(), rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap());

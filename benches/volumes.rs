@@ -191,7 +191,7 @@ fn measure_backup(files: usize) {
             &format!("tar, zstd and age: {floor:.1} s"),
             &format!("{ours:.1} s, at most {:.0} MiB of memory", node.peak_memory()),
             &format!("{:.2}×", floor / ours),
-            "≥ 0.9×",
+            "≥ 1.0×",
         );
     }
     node.run(&["scale", "db", "0"]);
@@ -216,12 +216,17 @@ fn measure(files: usize, kibibytes: usize, cache: Cache) -> (Duration, Duration,
     (floor, ours, source.peak_memory().max(target.peak_memory()))
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     header();
     if on_path("age") && on_path("zstd") {
         [4, 40].into_iter().for_each(measure_backup);
     } else {
-        row("backup and restore", "age or zstd is not on PATH", "", "", "≥ 0.9×");
+        support::skip("backup and restore", "age or zstd is not on PATH");
     }
     if std::env::args().any(|argument| argument == "backups") {
         return;

@@ -80,7 +80,7 @@ fn extrapolate(previous: &str) -> Duration {
 pub(crate) fn measure() {
     let images = ["postgres:15", "redis:7", "python:3.11", "nginx:1"];
     if let Some(obstacle) = crate::support::notes::missing_image(&images) {
-        return row("exploration skipped", &obstacle, "", "", "");
+        return crate::support::skip("exploration", &obstacle);
     }
     let seconds = |time: Duration| format!("{} s", time.as_secs());
     let floor = std::env::var("MESITA_PREVIOUS").ok().map(|previous| extrapolate(&previous));

@@ -90,7 +90,12 @@ fn run_with_mesita(times: &mut Times) {
     times.reset_volumes.push(start.elapsed());
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
         return;
@@ -104,7 +109,7 @@ fn main() {
 
 fn measure_notes() {
     if let Some(obstacle) = notes::obstacle() {
-        return row("skipped", &obstacle, "", "", "");
+        return support::skip("the stack `notes`", &obstacle);
     }
     // Both sides then find their images. Only mesita's builder is sure to be there.
     let mut build = Command::new(support::program());

@@ -112,7 +112,12 @@ async fn idle_kib() -> f64 {
     dev.processes().into_iter().map(proportional_size).sum()
 }
 
-fn main() {
+fn main() -> std::process::ExitCode {
+    measure_all();
+    support::exit_code()
+}
+
+fn measure_all() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
         return;
@@ -127,7 +132,7 @@ fn main() {
     let compared = COMPARED_AGENTS.min(agents);
     header();
     let nomad = nomad::measure(parent, compared, IDLE_TIME);
-    let nomad = nomad.inspect_err(|reason| row("Nomad", &format!("not measured: {reason}"), "", "", "")).ok();
+    let nomad = nomad.inspect_err(|reason| support::skip("Nomad", reason)).ok();
     let (work, show) = ("an idle `dev` with its launcher", |kib: f64| format!("{:.1} MiB", kib / 1_024.0));
     compare(
         work,

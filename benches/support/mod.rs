@@ -6,7 +6,11 @@ pub(crate) mod framework;
 pub(crate) mod notes;
 pub(crate) mod process;
 
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+
+static HAS_SKIPPED: AtomicBool = AtomicBool::new(false);
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
 pub(crate) fn now() -> Instant {
@@ -43,6 +47,21 @@ pub(crate) fn row(work: &str, floor: &str, ours: &str, ratio: &str, target: &str
     let mut out = std::io::stdout().lock();
     std::io::Write::write_fmt(&mut out, format_args!("| {work} | {floor} | {ours} | {ratio} | {target} |\n"))
         .unwrap();
+}
+
+/// Prints why some work is not measured. The benchmark goes on, and [`exit_code`] makes it fail.
+pub(crate) fn skip(work: &str, reason: &str) {
+    row(work, &format!("not measured: {reason}"), "", "", "");
+    HAS_SKIPPED.store(true, Ordering::Relaxed);
+}
+
+/// The exit code of a benchmark that may have skipped work.
+pub(crate) fn exit_code() -> ExitCode {
+    if HAS_SKIPPED.load(Ordering::Relaxed) {
+        eprintln!("some work was not measured; the table says what is missing");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
 }
 
 /// Prints the head of the table.
