@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::io::{self, Seek as _};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_api::archives::{ArchiveId, pinned_image};
@@ -18,14 +18,20 @@ use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
 use mesita_client::{ClientError, Exit, ProgressDisplay, Result};
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
-use mesita_transport::identify_archive;
+use mesita_messages::images::{ArchiveList, MISSING_LAYERS_PATH};
+use mesita_os::file_ranges::FileRanges;
+use mesita_transport::{ArchiveDigest, identify_archive};
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::saved_image::SavedImage;
+
 /// Bytes of an archive in one request. Masters take requests of up to 4 MiB.
-const PART_BYTES: u64 = 2 << 20;
+const PART_BYTES: usize = 2 << 20;
 /// Number of failures in a row after which a transfer is given up. Meanwhile the masters may elect a leader.
 const MAX_FAILURES: u32 = 10;
+/// How often the missing layers of an image are sent. A new leader lacks those that the old one has just got.
+const MAX_IMAGE_ATTEMPTS: u32 = 3;
 /// Pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -151,26 +157,77 @@ impl ClusterArchives {
             return Ok(pinned);
         }
         display.set(image, "writing the image to a temporary file");
-        let mut file = tempfile::tempfile().map_err(|error| no_copy(&error))?;
-        let copy = file.try_clone().map_err(|error| no_copy(&error))?;
-        save_image(client, &pinned, copy).await.map_err(ClientError::new)?;
-        let archive = archive_of(&mut file)?;
-        let mut show = |sent: u64| {
-            display.set(image, &sending_text(sent, archive.size_bytes, display.replaces_texts()));
-        };
-        show(0);
-        self.send(archive, &mut file, &mut show).await?;
-        if !self.record_image(&pinned, &archive.to_string(), aliases).await? {
-            let problem = format!("another master leads since {image} was sent, and does not have it yet");
-            return Err(ClientError::new(problem).hint("try again"));
+        let (file, whole) = save(client, &pinned).await?;
+        let mut saved =
+            SavedImage::divided(Arc::clone(&file), whole).map_err(|error| not_saved(image, error))?;
+        for attempt in 1.. {
+            let missing = self.missing_layers(&saved).await?.unwrap_or_else(|| {
+                saved = SavedImage::undivided(Arc::clone(&file), whole);
+                vec![whole]
+            });
+            self.send_all(image, &saved, &missing, display).await?;
+            if self.record_image(&pinned, &saved.file.to_string(), aliases).await? {
+                break;
+            }
+            if attempt == MAX_IMAGE_ATTEMPTS {
+                let problem =
+                    format!("another master leads since {image} was sent, and does not have it yet");
+                return Err(ClientError::new(problem).hint("try again"));
+            }
         }
         display.set(image, "the cluster keeps the image");
-        self.sent().push((pinned.clone(), archive.to_string()));
+        self.sent().push((pinned.clone(), saved.file.to_string()));
         // They only take space on the disk.
         if let Err(problem) = remove_older_pins(client, &pinned).await {
             tracing::warn!(%problem, "earlier versions of {image} stay in the Docker engine of this machine");
         }
         Ok(pinned)
+    }
+
+    /// The archives of an image that the leading master lacks. `None` if the cluster takes images only in one piece.
+    async fn missing_layers(&self, saved: &SavedImage) -> Result<Option<Vec<ArchiveId>>> {
+        let asked =
+            json!(ArchiveList { archives: saved.archives.keys().map(ArchiveId::to_string).collect() });
+        let mut reply = self.client.post(MISSING_LAYERS_PATH, &asked).await;
+        for _ in 0..MAX_FAILURES {
+            if reply.as_ref().is_ok_and(|reply| reply.status() != 503) {
+                break;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+            reply = self.client.post(MISSING_LAYERS_PATH, &asked).await;
+        }
+        let reply = reply?;
+        // The leader runs an earlier version, or another master does.
+        if [405, 501].contains(&reply.status()) {
+            return Ok(None);
+        }
+        let missing: ArchiveList = read(&checked(reply)?)?;
+        let is_missing = |archive: &ArchiveId| missing.archives.contains(&archive.to_string());
+        Ok(Some(saved.archives.keys().copied().filter(is_missing).collect()))
+    }
+
+    /// Sends these archives of an image, and shows their progress as one.
+    async fn send_all(
+        &self,
+        image: &str,
+        saved: &SavedImage,
+        archives: &[ArchiveId],
+        display: &mut dyn ProgressDisplay,
+    ) -> Result<()> {
+        let total_bytes = archives.iter().map(|archive| archive.size_bytes).sum();
+        let mut earlier_bytes = 0;
+        for archive in archives {
+            let mut show = |sent_bytes: u64| {
+                display.set(
+                    image,
+                    &sending_text(earlier_bytes + sent_bytes, total_bytes, display.replaces_texts()),
+                );
+            };
+            show(0);
+            self.send(*archive, &saved.archives[archive], &mut show).await?;
+            earlier_bytes += archive.size_bytes;
+        }
+        Ok(())
     }
 
     fn sent(&self) -> MutexGuard<'_, Vec<(String, String)>> {
@@ -203,7 +260,7 @@ impl ClusterArchives {
     pub async fn send(
         &self,
         archive: ArchiveId,
-        file: &mut File,
+        content: &FileRanges,
         on_progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
         let path = format!("{PATH}/{archive}");
@@ -212,7 +269,7 @@ impl ClusterArchives {
             let reply = match offset {
                 None => self.client.get(&path).await,
                 Some(offset) => {
-                    let part = part_at(file, offset).map_err(|error| no_copy(&error))?;
+                    let part = part_at(content, offset).map_err(|error| no_copy(&error))?;
                     self.client.put_bytes(&format!("{path}?offset={offset}"), part.into()).await
                 }
             };
@@ -235,7 +292,7 @@ impl ClusterArchives {
 
 /// How far an upload has come. Without a terminal each text is another line, so it changes only with each quarter.
 fn sending_text(sent_bytes: u64, total_bytes: u64, has_terminal: bool) -> String {
-    let quarter = total_bytes.div_ceil(4).max(PART_BYTES);
+    let quarter = total_bytes.div_ceil(4).max(PART_BYTES as u64);
     let shown_bytes = if has_terminal { sent_bytes } else { sent_bytes / quarter * quarter };
     let total = total_bytes.div_ceil(1_000_000);
     match shown_bytes.div_ceil(1_000_000) {
@@ -279,11 +336,25 @@ pub fn archive_of(file: &mut File) -> Result<ArchiveId> {
     archive.ok_or_else(|| ClientError::new("there is nothing to send: the archive is empty"))
 }
 
-fn part_at(file: &mut File, offset: u64) -> io::Result<Vec<u8>> {
-    file.seek(SeekFrom::Start(offset))?;
-    let mut part = Vec::new();
-    file.take(PART_BYTES).read_to_end(&mut part)?;
-    Ok(part)
+/// Writes an image to a temporary file. Also returns the ID of that file.
+async fn save(client: &bollard::Docker, pinned: &str) -> Result<(Arc<File>, ArchiveId)> {
+    let file = tempfile::tempfile().map_err(|error| no_copy(&error))?;
+    let copy = file.try_clone().map_err(|error| no_copy(&error))?;
+    let mut digest = ArchiveDigest::default();
+    save_image(client, pinned, copy, &mut |bytes| digest.update(bytes)).await.map_err(ClientError::new)?;
+    let whole = digest.finish().ok_or_else(|| not_saved(pinned, "it is empty"))?;
+    Ok((Arc::new(file), whole))
+}
+
+fn not_saved(image: &str, problem: impl std::fmt::Display) -> ClientError {
+    ClientError::new(format!("the Docker engine has written no whole copy of {image}: {problem}"))
+        .hint(format!("check that its disk has room, and that `docker save {image}` works"))
+}
+
+fn part_at(content: &FileRanges, offset: u64) -> io::Result<Vec<u8>> {
+    let mut rest = content.clone();
+    rest.skip(offset);
+    rest.next_chunk(PART_BYTES)
 }
 
 fn no_copy(error: &io::Error) -> ClientError {

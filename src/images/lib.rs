@@ -40,6 +40,7 @@ mod podman;
 mod preparation;
 mod proto;
 mod registry;
+mod saved_image;
 mod session;
 mod targets;
 mod transfer;

@@ -8,11 +8,14 @@
 //! 4. A client reads the JSON into the same type with [`listed::readable_part`], which tolerates other versions.
 //!
 //! Components in the process of the framework skip the last two steps: they call [`ServiceStatusApi`].
+//!
+//! [`images`] has the messages about the layers of images.
 
 pub mod apps;
 mod definition;
 pub mod deployments;
 mod document;
+pub mod images;
 mod interfaces;
 pub mod listed;
 pub mod operations;

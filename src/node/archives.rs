@@ -30,7 +30,9 @@ pub(super) fn of_master(
         #[cfg(feature = "docker")]
         descriptions: Default::default(),
     };
-    Ok((router.merge(mesita_server::archives_router(Arc::new(uploads))), store))
+    let uploads = Arc::new(uploads);
+    let router = router.merge(mesita_server::layers_router(Arc::clone(&uploads) as _));
+    Ok((router.merge(mesita_server::archives_router(uploads)), store))
 }
 
 /// Opens the archives of a node that has only agents.

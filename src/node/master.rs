@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::FutureExt as _;
+use mesita_agent::containerizer::KeptArchives;
 use mesita_api::config::{Advertise, Executor, Listen, NodeConfig};
-use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::volumes::{LaunchGuard, NodeWorkers};
 use mesita_api::interfaces::{
     ContainerDns, Diagnostics, FaultApi, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
@@ -76,7 +76,7 @@ pub(super) struct Environment {
     /// What other nodes report to the masters of this one.
     pub(super) node_reports: NodeReports,
     /// The images and files that the masters keep for the agents. Unset if other machines cannot join the cluster.
-    pub(super) archives: Arc<OnceLock<Arc<dyn ArchiveSource>>>,
+    pub(super) archives: Arc<OnceLock<Arc<dyn KeptArchives>>>,
     /// The identity of the node, if there are other nodes.
     #[cfg(feature = "tls")]
     pub(super) credentials: OnceLock<mesita_transport::Credentials>,

@@ -13,6 +13,7 @@ pub mod datagrams;
 pub mod descriptors;
 pub mod disk;
 pub mod ended;
+pub mod file_ranges;
 pub mod files;
 pub mod host;
 pub mod keep_alive;

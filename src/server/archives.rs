@@ -7,10 +7,11 @@ use axum::Router;
 use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::from_fn;
-use axum::routing::{get, put};
+use axum::routing::{get, post, put};
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
 use mesita_api::interfaces::archives::{ArchivesApi, IMAGES_PATH, KeepImageRequest, PATH};
+use mesita_messages::images::{ArchiveList, LayersApi, MISSING_LAYERS_PATH};
 use serde::Deserialize;
 
 use super::access::{Caller, authorize};
@@ -39,6 +40,21 @@ pub fn archives_router(api: Arc<dyn ArchivesApi>) -> Router {
         .route(&format!("{PATH}/{{id}}"), get(received).put(append))
         .layer(from_fn(authorize))
         .with_state(api)
+}
+
+/// The route at which a client learns which layers of an image it must send.
+pub fn layers_router(api: Arc<dyn LayersApi>) -> Router {
+    Router::new().route(MISSING_LAYERS_PATH, post(missing_layers)).layer(from_fn(authorize)).with_state(api)
+}
+
+async fn missing_layers(State(api): State<Arc<dyn LayersApi>>, request: Request) -> Answer {
+    let asked: ArchiveList = read_json(request).await?;
+    let archives = asked.archives.iter().map(|id| read_id(id)).collect::<Result<_, _>>();
+    let missing = api.missing_layers(archives.map_err(Refusal::at(PATH))?).await;
+    answer(
+        missing.map(|missing| ArchiveList { archives: missing.iter().map(ArchiveId::to_string).collect() }),
+        PATH,
+    )
 }
 
 type Api = State<Arc<dyn ArchivesApi>>;

@@ -53,7 +53,7 @@ use std::sync::Arc;
 
 pub use access::{Access, Caller, TokenCheck};
 pub use agent::router as agent_router;
-pub use archives::archives_router;
+pub use archives::{archives_router, layers_router};
 use axum::Router;
 use axum::middleware::from_fn;
 use axum::routing::MethodRouter;

@@ -10,6 +10,7 @@ use mesita_api::docker::with_tag;
 use mesita_api::service as wire;
 use mesita_base::time::Timestamp;
 use mesita_definitions::AppSpec;
+use mesita_messages::images::{ImageFile, KeptImage};
 pub use wire::Image as StoredImage;
 
 use super::replicated::{AppEntry, State};
@@ -50,6 +51,24 @@ impl Images {
         let alias = with_tag(name);
         let has_alias = |image: &&Arc<StoredImage>| image.aliases.contains(&alias);
         self.0.get(name).or_else(|| self.0.values().find(has_alias)).map(AsRef::as_ref)
+    }
+
+    /// Like [`Images::find`], in the form for agents.
+    #[must_use]
+    pub fn find_kept(&self, name: &str) -> Option<KeptImage> {
+        let image = self.find(name)?;
+        Some(KeptImage { name: image.name.clone(), file: ImageFile::parse(&image.archive)? })
+    }
+
+    /// How the masters keep the file with this ID: in layers if an image says so, and otherwise in one piece.
+    #[must_use]
+    pub fn file_with(&self, whole: ArchiveId) -> ImageFile {
+        self.files().find(|file| file.whole() == whole).unwrap_or_else(|| ImageFile::undivided(whole))
+    }
+
+    /// The leader has checked each text before it was recorded.
+    fn files(&self) -> impl Iterator<Item = ImageFile> {
+        self.iter().filter_map(|image| ImageFile::parse(&image.archive))
     }
 
     /// All images in the order of their pinned names.
@@ -106,7 +125,7 @@ impl State {
     /// The archives that masters must have: those with images, and those with files that apps mount.
     #[must_use]
     pub fn needed_archives(&self) -> BTreeSet<ArchiveId> {
-        let of_images = self.images().iter().filter_map(|image| ArchiveId::parse(&image.archive));
+        let of_images = self.images().files().flat_map(|file| file.archives());
         self.kept_definitions().into_iter().flat_map(archives_in).chain(of_images).collect()
     }
 
@@ -295,5 +314,23 @@ mod tests {
         assert!(state.unused_images(later, &mut ImagesInUse::default()).contains(&used.name));
         change(&mut state, ImageChange::Put(StoredImage { stored_ns: 9, ..used }));
         assert_eq!(state.unused_images(now, seen), [""; 0], "a client is about to deploy it again");
+    }
+
+    #[test]
+    fn a_layer_stays_until_its_last_image_goes() {
+        let sized = |number, size_bytes| ArchiveId { size_bytes, ..archive(number) };
+        let layer = sized(9, 512);
+        let mut state = State::default();
+        for number in [1, 2] {
+            let archive = format!("{} {} {layer}@512", sized(number, 2048), sized(number, 1536));
+            change(&mut state, ImageChange::Put(StoredImage { archive, ..image("web", number, &[]) }));
+        }
+        assert_eq!(state.needed_archives(), [sized(1, 1536), sized(2, 1536), layer].into());
+        assert_eq!(state.images().file_with(sized(2, 2048)).archives(), [sized(2, 1536), layer].into());
+        assert_eq!(state.images().file_with(layer), ImageFile::undivided(layer));
+        change(&mut state, ImageChange::Remove { names: vec![image("web", 1, &[]).name] });
+        assert_eq!(state.needed_archives(), [sized(2, 1536), layer].into());
+        change(&mut state, ImageChange::Remove { names: vec![image("web", 2, &[]).name] });
+        assert_eq!(state.needed_archives(), BTreeSet::new());
     }
 }

@@ -13,18 +13,43 @@ const DIGEST_BUFFER_BYTES: usize = 256 << 10;
 /// # Errors
 /// The file cannot be read.
 pub fn identify_archive(file: &mut impl Read) -> io::Result<Option<ArchiveId>> {
-    let mut context = Context::new(&SHA256);
-    let mut size_bytes = 0;
+    let mut digest = ArchiveDigest::default();
     let mut buffer = vec![0; DIGEST_BUFFER_BYTES];
     loop {
-        let length = file.read(&mut buffer)?;
-        if length == 0 {
-            break;
+        match file.read(&mut buffer)? {
+            0 => return Ok(digest.finish()),
+            length => digest.update(&buffer[..length]),
         }
-        context.update(&buffer[..length]);
-        size_bytes += u64::try_from(length).map_err(io::Error::other)?;
     }
-    let mut digest = [0; 32];
-    digest.copy_from_slice(context.finish().as_ref());
-    Ok((size_bytes > 0).then_some(ArchiveId { digest, size_bytes }))
+}
+
+/// Computes the ID of an archive while its bytes pass.
+pub struct ArchiveDigest {
+    context: Context,
+    size_bytes: u64,
+}
+
+impl Default for ArchiveDigest {
+    fn default() -> Self {
+        Self { context: Context::new(&SHA256), size_bytes: 0 }
+    }
+}
+
+impl ArchiveDigest {
+    /// Adds the next bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.context.update(bytes);
+        self.size_bytes += bytes.len() as u64;
+    }
+
+    /// The ID. `None` if there were no bytes.
+    #[must_use]
+    pub fn finish(self) -> Option<ArchiveId> {
+        if self.size_bytes == 0 {
+            return None;
+        }
+        let mut digest = [0; 32];
+        digest.copy_from_slice(self.context.finish().as_ref());
+        Some(ArchiveId { digest, size_bytes: self.size_bytes })
+    }
 }

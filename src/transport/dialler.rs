@@ -11,6 +11,7 @@ use mesita_api::node_health::NodeReport;
 use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
 use mesita_crypto::secrets::SecretKey;
+use mesita_messages::images::{ImageFile, KeptImage};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -300,16 +301,16 @@ impl Dialler {
         Ok(Box::pin(ReceiverStream::new(chunks).map(|chunk: proto::ArchiveChunk| chunk.data)))
     }
 
-    /// Asks a master for an image that the masters keep. Returns its pinned name and its archive. `None` if they have no
-    /// such image.
+    /// Asks a master for an image that the masters keep. `None` if they have no such image.
     ///
     /// # Errors
     /// There is no connection, or the master refuses.
-    pub async fn image(&self, address: &str, name: &str) -> Result<Option<(String, ArchiveId)>, CallError> {
+    pub async fn image(&self, address: &str, name: &str) -> Result<Option<KeptImage>, CallError> {
         let mut connection = self.open(address, SHORT_BYTES).await?;
         let ask = proto::ImageRequest { name: name.to_owned() };
         let reply = with_timeout(address, connection.client.image(ask)).await?;
-        Ok(ArchiveId::parse(&reply.archive).map(|archive| (reply.name, archive)))
+        let file = ImageFile::parse(&reply.file.unwrap_or(reply.archive));
+        Ok(file.map(|file| KeptImage { name: reply.name, file }))
     }
 
     /// Returns an open connection for forwarding, or opens a new one.

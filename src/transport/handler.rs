@@ -13,6 +13,7 @@ use mesita_api::node_health::NodeReport;
 use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
 use mesita_crypto::secrets::SecretKey;
+use mesita_messages::images::KeptImage;
 use tokio::sync::mpsc;
 
 use super::hello::Hello;
@@ -174,8 +175,8 @@ pub trait PeerHandler: Send + Sync {
     /// This master does not have the whole archive.
     async fn archive(&self, archive: ArchiveId, offset_bytes: u64) -> Result<ArchiveParts, PeerRefusal>;
 
-    /// Finds an image that the masters keep. Returns its pinned name and its archive.
-    fn image(&self, name: &str) -> Option<(String, ArchiveId)>;
+    /// Finds an image that the masters keep.
+    fn image(&self, name: &str) -> Option<KeptImage>;
 
     /// Receives the state of a node, and when its certificate expires, if that is known.
     fn report(&self, node_id: NodeId, report: NodeReport, certificate_end: Option<Timestamp>);

@@ -54,7 +54,7 @@ mod verify;
 mod workers;
 
 pub use api_tls::{ApiCertificate, connect_to_api};
-pub use archive_id::identify_archive;
+pub use archive_id::{ArchiveDigest, identify_archive};
 pub use ca::{Authority, CERTIFICATE_LIFE, CLOCK_SKEW, KeyRequest, key_request_digest};
 pub use credentials::Credentials;
 pub use dialler::{AgentCall, Dialler, JoinRequest, Joining, join};

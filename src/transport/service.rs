@@ -202,7 +202,11 @@ impl Wire for Service {
     async fn image(&self, request: Request<ImageRequest>) -> Answer<ImageReply> {
         self.member(&request)?;
         let found = self.handler.image(&request.into_inner().name);
-        let reply = found.map(|(name, archive)| ImageReply { name, archive: archive.to_string() });
+        let reply = found.map(|image| ImageReply {
+            name: image.name,
+            archive: image.file.whole().to_string(),
+            file: Some(image.file.to_string()),
+        });
         Ok(Response::new(reply.unwrap_or_default()))
     }
 

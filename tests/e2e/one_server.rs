@@ -236,6 +236,19 @@ impl Team {
         assert_eq!(status, 200);
     }
 
+    /// The bytes that the laptop has sent so far.
+    fn sent_bytes(&self) -> u64 {
+        let devices = self.machines.all[1].inside(|| fs::read_to_string("/proc/thread-self/net/dev"));
+        let devices = devices.expect("the counters");
+        let counters =
+            devices.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| name.trim() != "lo");
+        counters
+            .map(|(_, numbers)| {
+                numbers.split_whitespace().nth(8).expect("a column").parse::<u64>().expect("a number")
+            })
+            .sum()
+    }
+
     fn server_list(&self, path: &str) -> Vec<Value> {
         serde_json::from_slice(&request_at(&self.server_engine.socket(), "GET", path, b"").1).expect("a list")
     }
@@ -308,8 +321,9 @@ fn ten_builds_and_their_rollbacks_lose_no_request() {
         }
 
         // The releases 4 to 13 have seven images of web. The others share one image, and front has a file.
-        wait_for("the end of the first images", || (archives(&team.node.data).len() == 9).then_some(()));
-        assert_eq!((&archives(&team.node.data) & &of_first).len(), 2);
+        // All images have the same large layer.
+        wait_for("the end of the first images", || (archives(&team.node.data).len() == 10).then_some(()));
+        assert_eq!((&archives(&team.node.data) & &of_first).len(), 3);
         let images = team.server_list("/images/json");
         assert!(images.len() <= 4, "{images:?}");
 
@@ -366,4 +380,39 @@ fn a_running_service_changes_over_to_updates_without_a_gap() {
     let said = team.run(&["deploy", "--build"]).expect_err("the port is taken");
     assert!(said.contains("the host port 0.0.0.0:5443 is taken"), "{said}");
     assert_eq!(team.version_at(FRONT).as_deref(), Ok("4"));
+}
+
+#[test]
+fn a_deploy_sends_only_the_layers_that_the_server_lacks() {
+    let Some(team) = Team::start() else { return };
+    let web = json!({ "build": ".", "command": ["/shop", "web"], "ports": [format!("{PUBLISHED}:80")], "stop_signal": "KILL" });
+    let write = |name: &str, text: &str| fs::write(team.checkout().join(name), text).expect("written");
+    write("compose.yaml", &json!({ "services": { "web": web } }).to_string());
+    let deploy = |version: &str| {
+        write("version", version);
+        let before = team.sent_bytes();
+        team.run(&["deploy", "--build"]).expect("deployed");
+        let sent_bytes = team.sent_bytes() - before;
+        team.wait_for_version(PUBLISHED, version);
+        sent_bytes
+    };
+    let of_whole = deploy("1");
+    let stored = archives(&team.node.data).into_iter().map(|name| team.node.data.join("archives").join(name));
+    let layer = stored.max_by_key(|path| fs::metadata(path).expect("a file").len()).expect("a layer");
+
+    // The engine has the layer, so the node does not even read its copy.
+    let content = fs::read(&layer).expect("read");
+    fs::write(&layer, "").expect("emptied");
+    let of_change = deploy("2");
+    assert!(of_change < of_whole / 2, "{of_change} of {of_whole}");
+    fs::write(&layer, &content).expect("written");
+
+    // The classic image store wants the same layer again if it lies above another one.
+    write("Dockerfile", "FROM scratch\nCOPY version /\nCOPY busybox shop /\n");
+    let of_change = deploy("3");
+    assert!(of_change < of_whole / 2, "{of_change} of {of_whole}");
+
+    fs::remove_file(&layer).expect("removed");
+    deploy("4");
+    assert!(fs::read(&layer).expect("it was sent again") == content);
 }

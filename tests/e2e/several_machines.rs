@@ -165,7 +165,7 @@ fn an_image_without_a_registry_and_a_mounted_file_reach_every_machine() {
 
     // The other master has copies, so the cluster can lose a machine.
     let kept = archives(&first.data);
-    assert_eq!(kept.len(), 2, "the image and the page: {kept:?}");
+    assert_eq!(kept.len(), 3, "the layer, the rest of the image, and the page: {kept:?}");
     wait_for("copies on the other master", || (archives(&second.data) == kept).then_some(()));
 
     let action = || run(&first, &project, &["plan"])["services"][0]["action"].clone();

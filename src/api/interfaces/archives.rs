@@ -1,6 +1,5 @@
 //! The interfaces to the archives that the masters keep for the agents ([`crate::archives`]). Clients send archives
-//! to the leading master through mesita's own API below `/mesita/v1/archives` ([`ArchivesApi`]). Agents get them from the
-//! masters ([`ArchiveSource`]).
+//! to the leading master through mesita's own API below `/mesita/v1/archives` ([`ArchivesApi`]).
 
 use std::fs::File;
 
@@ -140,7 +139,7 @@ pub struct ClusterImage {
     pub archive: ArchiveId,
 }
 
-/// Gets archives for the agents of a node.
+/// Gets archives whose images are in one piece. The nodes of this version use an internal interface, which knows layers.
 #[async_trait]
 pub trait ArchiveSource: Send + Sync {
     /// Opens an archive on this machine, after it was copied from a master if necessary. All callers that want the same

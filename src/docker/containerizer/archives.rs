@@ -2,22 +2,27 @@
 //!
 //! The files are unpacked into the sandbox, and removed when the container has ended.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use mesita_agent::containerizer::KeptArchives;
 use mesita_agent::containerizer::UnpackTarget;
 use mesita_agent::containerizer::sandbox::OpenSandbox;
 use mesita_agent::core::container::{ContainerEvent, LaunchFailure, LaunchSpec};
 use mesita_api::archives::{ArchiveId, SnapshotPath, pin_of};
-use mesita_api::interfaces::archives::{ArchiveSource, ClusterImage};
 use mesita_api::{ApiError, v1};
 use mesita_base::time::Clock as _;
+use mesita_messages::images::{ImageFile, KeptImage};
+use mesita_os::file_ranges::FileRanges;
 
 use super::containers::{Shared, TaskContext};
-use crate::engine::{find_image, load_image, remove_older_pins, tag_image, tag_same_content};
+use crate::engine::{
+    find_image, load_image, older_pins, remove_older_pins, remove_same_content, tag_image, tag_same_content,
+};
 
 /// Directory in the sandbox for the files that the container mounts.
 pub(super) const FILES_DIRECTORY: &str = ".mesita-files";
@@ -102,7 +107,7 @@ type CopyReporter<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
 
 /// Copies an archive from the masters.
 async fn copy(
-    source: &dyn ArchiveSource,
+    source: &dyn KeptArchives,
     archive: ArchiveId,
     what: &str,
     report: CopyReporter<'_>,
@@ -114,19 +119,15 @@ async fn copy(
 /// Loads an image that the masters keep into the engine. Returns false if they do not keep it.
 pub(super) async fn load_kept_image(
     client: &bollard::Docker,
-    source: &dyn ArchiveSource,
+    source: &dyn KeptArchives,
     name: &str,
     report: CopyReporter<'_>,
 ) -> Result<bool, LaunchFailure> {
-    let Some(ClusterImage { name: pinned, archive }) = kept_image(name, source.find_image(name).await)?
-    else {
+    let Some(KeptImage { name: pinned, file }) = kept_image(name, source.find_image(name).await)? else {
         return Ok(false);
     };
     if !has_content(client, &pinned).await? {
-        let file = copy(source, archive, &format!("the image {name}"), report).await?;
-        load_image(client, file).await.map_err(|problem| {
-            LaunchFailure::Prepare(format!("Failed to load the image {name} into the engine: {problem}"))
-        })?;
+        ImageLoad { client, source, pinned: &pinned, file: &file, report }.run().await?;
         if !has_content(client, &pinned).await? {
             return Err(LaunchFailure::Prepare(format!(
                 "the archive of the image {name} does not contain {pinned}: load the image into the cluster again"
@@ -142,6 +143,69 @@ pub(super) async fn load_kept_image(
     Ok(true)
 }
 
+/// Brings one image from the masters into the engine.
+struct ImageLoad<'a> {
+    client: &'a bollard::Docker,
+    source: &'a dyn KeptArchives,
+    pinned: &'a str,
+    file: &'a ImageFile,
+    report: CopyReporter<'a>,
+}
+
+impl ImageLoad<'_> {
+    /// Docker takes a file without the layers that it has. The classic image store must also have all layers below them, and
+    /// Podman wants the whole file in any case. Both refuse otherwise, and then get everything.
+    async fn run(&self) -> Result<(), LaunchFailure> {
+        let present = self.layers_in_engine().await?;
+        if !present.is_empty() {
+            match self.load(self.copy_without(&present).await?).await {
+                Ok(()) => return Ok(()),
+                Err(problem) => tracing::info!(%problem, "the engine needs all layers of the image"),
+            }
+        }
+        self.load(self.copy_without(&BTreeSet::new()).await?).await
+    }
+
+    /// The layers that the image has in common with its earlier versions in the engine.
+    async fn layers_in_engine(&self) -> Result<BTreeSet<ArchiveId>, LaunchFailure> {
+        let mut present = BTreeSet::new();
+        for older in older_pins(self.client, self.pinned).await? {
+            // Without an answer, the engine only gets more than it needs.
+            if let Ok(Some(older)) = self.source.find_image(&older).await {
+                present.extend(older.file.layers());
+            }
+        }
+        Ok(&present & &self.file.layers())
+    }
+
+    /// Copies the other archives of the image to this node, and joins them.
+    async fn copy_without(&self, omitted: &BTreeSet<ArchiveId>) -> Result<FileRanges, LaunchFailure> {
+        let what = format!("the image {}", self.pinned);
+        let needed = &self.file.archives() - omitted;
+        let total_bytes = needed.iter().map(|archive| archive.size_bytes).sum();
+        let mut copied = BTreeSet::<ArchiveId>::new();
+        let mut content = FileRanges::default();
+        for segment in self.file.segments(omitted) {
+            let earlier_bytes: u64 = copied.iter().map(|archive| archive.size_bytes).sum();
+            let report = |bytes, _| (self.report)(earlier_bytes + bytes, total_bytes);
+            let file = copy(self.source, segment.archive, &what, &report).await?;
+            content.push(Arc::new(file), segment.range);
+            copied.insert(segment.archive);
+        }
+        Ok(content)
+    }
+
+    async fn load(&self, content: FileRanges) -> Result<(), LaunchFailure> {
+        let pinned = self.pinned;
+        let Err(problem) = load_image(self.client, content).await else { return Ok(()) };
+        // The containerd store names an image before it unpacks it. The next launch must not take it for a whole one.
+        if let Err(problem) = remove_same_content(self.client, pinned).await {
+            tracing::warn!(%problem, image = pinned, "a part of an image may stay in the engine");
+        }
+        Err(LaunchFailure::Prepare(format!("Failed to load the image {pinned} into the engine: {problem}")))
+    }
+}
+
 /// Whether the engine has a pinned image. Several images can share one archive, which has the name of the first one.
 async fn has_content(client: &bollard::Docker, pinned: &str) -> Result<bool, LaunchFailure> {
     Ok(find_image(client, pinned).await?.is_some() || tag_same_content(client, pinned).await?)
@@ -150,8 +214,8 @@ async fn has_content(client: &bollard::Docker, pinned: &str) -> Result<bool, Lau
 /// The image to load, from the answer of the masters. `None` if the engine should ask a registry.
 fn kept_image(
     name: &str,
-    found: Result<Option<ClusterImage>, ApiError>,
-) -> Result<Option<ClusterImage>, LaunchFailure> {
+    found: Result<Option<KeptImage>, ApiError>,
+) -> Result<Option<KeptImage>, LaunchFailure> {
     // No registry has a pinned image.
     let is_pinned = pin_of(name).is_some();
     match found {
@@ -196,7 +260,8 @@ mod tests {
     #[test]
     fn a_registry_is_asked_only_for_images_that_it_can_have() {
         let archive = ArchiveId { digest: [0; 32], size_bytes: 1 };
-        let image = ClusterImage { name: "web:mesita-0123456789abcdef".to_owned(), archive };
+        let image =
+            KeptImage { name: "web:mesita-0123456789abcdef".to_owned(), file: ImageFile::undivided(archive) };
         assert_eq!(kept_image("web:dev", Ok(Some(image.clone()))), Ok(Some(image.clone())));
         assert_eq!(kept_image("redis", Ok(None)), Ok(None));
         assert_eq!(kept_image("redis", Err(ApiError::Unavailable("x".to_owned()))), Ok(None));

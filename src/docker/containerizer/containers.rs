@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkSettings};
 use bollard::query_parameters::KillContainerOptionsBuilder;
+use mesita_agent::containerizer::KeptArchives;
 use mesita_agent::containerizer::{
     AttachError, Attachment, ContainerError, ContainerStatistics, Containerizer, Events, ExecCommand,
     ExecError, Rotation, Session,
@@ -17,7 +18,6 @@ use mesita_agent::core::container::{
     ContainerEvent, Exit, LaunchFailure, LaunchSpec, Probe, ProbeResult, Signal, Started, Survivor,
 };
 use mesita_api::config::{EngineSharing, HostAccess};
-use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{ContainerDns, ServiceNetwork};
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
@@ -98,7 +98,7 @@ pub(super) struct Shared {
     pub(super) release_tags: tokio::sync::Mutex<NewReleaseTags>,
     pub(super) events: Events,
     /// The images and files that the masters keep. `None` if other machines cannot join the cluster.
-    pub(super) archives: Option<Arc<dyn ArchiveSource>>,
+    pub(super) archives: Option<Arc<dyn KeptArchives>>,
     pub(super) clock: SystemClock,
     /// Limits how many containers start at the same time.
     pub(super) starts: Semaphore,
@@ -155,7 +155,7 @@ impl DockerContainerizer {
     /// Creates a containerizer, which connects to the engine when it first needs it. `archives` has images that no registry
     /// has, and files that containers mount.
     #[must_use]
-    pub fn new(config: DockerConfig, events: Events, archives: Option<Arc<dyn ArchiveSource>>) -> Self {
+    pub fn new(config: DockerConfig, events: Events, archives: Option<Arc<dyn KeptArchives>>) -> Self {
         let cores = mesita_os::host::processors();
         let permits = u32::try_from(cores * STARTS_PER_CORE).unwrap_or(u32::MAX);
         let networks = Networks::new(config.owner.clone(), config.run_id.clone());

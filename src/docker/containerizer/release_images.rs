@@ -17,6 +17,7 @@ use mesita_api::archives::{ArchiveId, SnapshotPath, pin_of};
 use mesita_api::config::EngineSharing;
 use mesita_api::kept_container::{RestoredImage, compose_labels};
 use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
+use mesita_messages::images::KeptImage;
 
 use super::containers::Shared;
 use super::engine_networks::digest;
@@ -247,12 +248,21 @@ impl Shared {
             None => Ok(None),
         };
         Ok(match found {
-            Ok(Some(image)) => self.missing_archive(image.archive, &format!("the image {name}")).await,
+            Ok(Some(image)) => self.missing_part(&image).await,
             Ok(None) => {
                 Some(format!("the masters no longer keep the image {name}; build it again, and deploy"))
             }
             Err(error) => Some(format!("no master could be asked for the image {name}: {error}")),
         })
+    }
+
+    async fn missing_part(&self, image: &KeptImage) -> Option<String> {
+        for archive in image.file.archives() {
+            if let Some(problem) = self.missing_archive(archive, &format!("the image {}", image.name)).await {
+                return Some(problem);
+            }
+        }
+        None
     }
 
     async fn missing_files(&self, needed: &ServiceInputs) -> Option<String> {

@@ -68,3 +68,4 @@ pub use whole_archive::whole_archive;
 pub use whole_images::{
     has_same_content, load_image, remove_older_pins, save_image, tag_image, tag_same_content,
 };
+pub(crate) use whole_images::{older_pins, remove_same_content};

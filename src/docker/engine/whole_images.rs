@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::time::Duration;
 
 use bollard::query_parameters::{
@@ -12,7 +12,8 @@ use futures_util::{Stream, StreamExt as _, stream};
 use hyper::body::Bytes;
 use mesita_api::archives::pin_of;
 use mesita_api::docker::{repository, with_tag};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use mesita_os::file_ranges::FileRanges;
+use tokio::io::AsyncWriteExt as _;
 
 use super::{EngineError, if_applicable};
 
@@ -20,42 +21,60 @@ use super::{EngineError, if_applicable};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Bytes of an archive that are read at once.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The containerd image store reports a layer that is missing, or that does not fit on the disk, only in a line of progress.
+const UNPACK_FAILURE: &str = "Error unpacking image";
 
 /// Loads the images in an archive into the engine.
 ///
 /// # Errors
-/// The engine does not answer, or the archive contains no image.
-pub async fn load_image(client: &bollard::Docker, archive: File) -> Result<(), EngineError> {
+/// The engine does not answer, or the archive contains no whole image.
+pub async fn load_image(client: &bollard::Docker, archive: FileRanges) -> Result<(), EngineError> {
     let client = client.clone().with_timeout(ANSWER_TIMEOUT);
     let options = ImportImageOptionsBuilder::new().build();
     let mut messages = Box::pin(client.import_image_stream(options, chunks(archive), None));
     while let Some(message) = messages.next().await {
-        message?;
+        if let Some(line) = message?.stream
+            && line.starts_with(UNPACK_FAILURE)
+        {
+            return Err(EngineError::Request(line.trim().to_owned()));
+        }
     }
     Ok(())
 }
 
 /// The rest of a file, in pieces.
-pub(super) fn chunks(file: File) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
-    stream::try_unfold(tokio::fs::File::from_std(file), |mut file| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let length = file.read_buf(&mut chunk).await?;
-        Ok((length > 0).then(|| (Bytes::from(chunk), file)))
+pub(super) fn chunks(
+    file: impl Read + Send + 'static,
+) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
+    stream::try_unfold(file, |mut file| async move {
+        let read = move || {
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let length = file.read(&mut chunk)?;
+            chunk.truncate(length);
+            Ok((length > 0).then(|| (Bytes::from(chunk), file)))
+        };
+        tokio::task::spawn_blocking(read).await?
     })
 }
 
-/// Writes an image to a file, as an archive. In the archive, the image has this name only.
+/// Writes an image to a file, as an archive. In the archive, the image has this name only. `observe` sees all bytes.
 ///
 /// # Errors
 /// The engine does not answer or does not have the image, or the file cannot be written.
-pub async fn save_image(client: &bollard::Docker, name: &str, file: File) -> Result<(), EngineError> {
+pub async fn save_image(
+    client: &bollard::Docker,
+    name: &str,
+    file: File,
+    observe: &mut (dyn FnMut(&[u8]) + Send),
+) -> Result<(), EngineError> {
     let client = client.clone().with_timeout(ANSWER_TIMEOUT);
-    let mut file = tokio::fs::File::from_std(file);
+    let mut file = tokio::io::BufWriter::with_capacity(CHUNK_BYTES, tokio::fs::File::from_std(file));
     let mut content = Box::pin(client.export_image(name));
     let unwritable =
         |error: io::Error| EngineError::Archive(format!("a copy of the image cannot be written: {error}"));
     while let Some(chunk) = content.next().await {
         let chunk = chunk?;
+        observe(&chunk);
         file.write_all(&chunk).await.map_err(unwritable)?;
     }
     file.flush().await.map_err(unwritable)
@@ -78,14 +97,35 @@ pub async fn tag_image(client: &bollard::Docker, image: &str, name: &str) -> Res
 /// # Errors
 /// The engine does not answer.
 pub async fn remove_older_pins(client: &bollard::Docker, image: &str) -> Result<(), EngineError> {
+    remove_names(client, older_pins(client, image).await?).await
+}
+
+/// Removes an image under all its pinned names, unless a container uses it.
+pub(crate) async fn remove_same_content(client: &bollard::Docker, pinned: &str) -> Result<(), EngineError> {
+    remove_names(client, names_of_content(client, pinned).await?).await
+}
+
+async fn remove_names(client: &bollard::Docker, names: Vec<String>) -> Result<(), EngineError> {
+    for name in names {
+        if_applicable(client.remove_image(&name, None::<RemoveImageOptions>, None).await)?;
+    }
+    Ok(())
+}
+
+/// The pinned names under which the engine has the content of this one.
+async fn names_of_content(client: &bollard::Docker, pinned: &str) -> Result<Vec<String>, EngineError> {
+    let images = client.list_images(Some(ListImagesOptionsBuilder::new().build())).await?;
+    let names = images.into_iter().flat_map(|image| image.repo_tags);
+    Ok(names.filter(|name| has_same_content(name, pinned)).collect())
+}
+
+/// The other versions of a pinned image that the engine has.
+pub(crate) async fn older_pins(client: &bollard::Docker, image: &str) -> Result<Vec<String>, EngineError> {
     let filters = HashMap::from([("reference".to_owned(), vec![repository(image).to_owned()])]);
     let options = ListImagesOptionsBuilder::new().filters(&filters).build();
     let images = client.list_images(Some(options)).await?;
-    let names = images.iter().flat_map(|image| &image.repo_tags);
-    for name in names.filter(|name| is_older_pin(name, image)) {
-        if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
-    }
-    Ok(())
+    let names = images.into_iter().flat_map(|image| image.repo_tags);
+    Ok(names.filter(|name| is_older_pin(name, image)).collect())
 }
 
 /// Gives an image of the engine this pinned name, if it has the same content under the pinned name of another image.
@@ -94,10 +134,7 @@ pub async fn remove_older_pins(client: &bollard::Docker, image: &str) -> Result<
 /// # Errors
 /// The engine does not answer.
 pub async fn tag_same_content(client: &bollard::Docker, pinned: &str) -> Result<bool, EngineError> {
-    let options = ListImagesOptionsBuilder::new().build();
-    let images = client.list_images(Some(options)).await?;
-    let mut names = images.iter().flat_map(|image| &image.repo_tags);
-    match names.find(|name| has_same_content(name, pinned)) {
+    match names_of_content(client, pinned).await?.first() {
         Some(name) => tag_image(client, name, pinned).await.map(|()| true),
         None => Ok(false),
     }

@@ -97,9 +97,14 @@ impl ArchiveKeeper {
 
     /// Copies the archives that this master lacks. Returns false if another master had to be asked in vain.
     async fn copy_missing(&self, needed: &BTreeSet<ArchiveId>) -> bool {
+        if needed.is_empty() {
+            return true;
+        }
+        // If the disk refuses, the copy of the archive reports it.
+        let missing = self.archives.store.missing(needed.clone()).await.unwrap_or_else(|_| needed.clone());
         let mut has_all = true;
-        for archive in needed {
-            if let Err(problem) = self.archives.copy(*archive, &|_| {}).await {
+        for archive in missing {
+            if let Err(problem) = self.archives.copy(archive, &|_| {}).await {
                 tracing::warn!(%archive, %problem, "this master has no copy of an archive that apps need");
                 has_all = false;
             }

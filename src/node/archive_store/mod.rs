@@ -16,5 +16,5 @@ pub(crate) use keeper::ArchiveKeeper;
 pub(crate) use masters::Masters;
 pub(crate) use store::Store;
 pub use store::identify;
-pub(crate) use transfers::{Archives, image_in};
+pub(crate) use transfers::Archives;
 pub(crate) use uploads::ArchiveUploads;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,11 +15,12 @@ use mesita_api::archives::ArchiveId;
 use mesita_api::interfaces::archives::ReceivedArchive;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Mono};
+use mesita_messages::images::ImageFile;
 use mesita_os::disk;
+use mesita_os::file_ranges::FileRanges;
 use mesita_os::files::{private_directory, private_options, remove, sync_directory};
 use mesita_transport::limits::ARCHIVE_PART_BYTES;
 use mesita_transport::{ArchiveParts, PeerRefusal};
-use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 
 /// Suffix of a file that is not complete.
@@ -123,24 +124,40 @@ impl Store {
         self.run(move |directory| directory.open(&archive)).await
     }
 
-    /// Reads a complete archive from this offset, for another node. `None` if it is not here.
+    /// Those of the archives that are not complete here. The others count as used.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub(crate) async fn missing(
+        &self,
+        archives: BTreeSet<ArchiveId>,
+    ) -> Result<BTreeSet<ArchiveId>, StoreError> {
+        self.run(move |directory| {
+            let mut missing = BTreeSet::new();
+            for archive in archives {
+                if directory.open(&archive)?.is_none() {
+                    missing.insert(archive);
+                }
+            }
+            Ok(missing)
+        })
+        .await
+    }
+
+    /// Reads a file from this offset, for another node. `None` unless all its archives are here.
     ///
     /// # Errors
     /// The disk refuses.
     pub(crate) async fn read(
         &self,
-        archive: ArchiveId,
+        file: ImageFile,
         offset_bytes: u64,
     ) -> Result<Option<ArchiveParts>, StoreError> {
-        let opened = self.run(move |directory| {
-            let Some(mut file) = directory.open(&archive)? else { return Ok(None) };
-            let path = directory.file(&archive);
-            file.seek(SeekFrom::Start(offset_bytes)).map_err(|source| StoreError::Disk { path, source })?;
-            Ok(Some(file))
-        });
-        let Some(file) = opened.await? else { return Ok(None) };
+        let opened = self.run(move |directory| directory.assemble(&file));
+        let Some(mut content) = opened.await? else { return Ok(None) };
+        content.skip(offset_bytes);
         let (sender, parts) = mpsc::channel(WAITING_PARTS);
-        tokio::spawn(send_parts(tokio::fs::File::from_std(file), sender));
+        tokio::spawn(send_parts(content, sender));
         Ok(Some(parts))
     }
 
@@ -190,12 +207,14 @@ impl Store {
 }
 
 /// Sends the rest of a file until its reader ends.
-async fn send_parts(mut file: tokio::fs::File, reader: mpsc::Sender<Result<Bytes, PeerRefusal>>) {
+async fn send_parts(mut content: FileRanges, reader: mpsc::Sender<Result<Bytes, PeerRefusal>>) {
     loop {
-        let mut part = Vec::with_capacity(ARCHIVE_PART_BYTES);
-        let sent = match file.read_buf(&mut part).await {
-            Ok(0) => return,
-            Ok(_) => Ok(Bytes::from(part)),
+        let mut ahead = content.clone();
+        let read = tokio::task::spawn_blocking(move || ahead.next_chunk(ARCHIVE_PART_BYTES)).await;
+        content.skip(ARCHIVE_PART_BYTES as u64);
+        let sent = match read.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            Ok(part) if part.is_empty() => return,
+            Ok(part) => Ok(Bytes::from(part)),
             Err(error) => Err(PeerRefusal::Unavailable(format!("the archive cannot be read: {error}"))),
         };
         let is_last = sent.is_err();
@@ -237,6 +256,19 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(StoreError::Disk { path, source }),
         }
+    }
+
+    /// Opens a file that is here in one piece, or else joins its archives.
+    fn assemble(&self, file: &ImageFile) -> Result<Option<FileRanges>, StoreError> {
+        if let Some(whole) = self.open(&file.whole())? {
+            return Ok(Some(FileRanges::of(Arc::new(whole), 0..file.whole().size_bytes)));
+        }
+        let mut content = FileRanges::default();
+        for segment in file.segments(&BTreeSet::new()) {
+            let Some(archive) = self.open(&segment.archive)? else { return Ok(None) };
+            content.push(Arc::new(archive), segment.range);
+        }
+        Ok(Some(content))
     }
 
     fn received(&self, archive: &ArchiveId) -> Result<ReceivedArchive, StoreError> {
@@ -340,7 +372,11 @@ mod tests {
     }
 
     async fn content(store: &Store, archive: ArchiveId, offset: u64) -> Option<Vec<u8>> {
-        let mut parts = store.read(archive, offset).await.expect("readable")?;
+        read(store, ImageFile::undivided(archive), offset).await
+    }
+
+    async fn read(store: &Store, file: ImageFile, offset: u64) -> Option<Vec<u8>> {
+        let mut parts = store.read(file, offset).await.expect("readable")?;
         let mut read = Vec::new();
         while let Some(part) = parts.recv().await {
             read.extend_from_slice(&part.expect("readable"));
@@ -416,5 +452,25 @@ mod tests {
         };
         assert_eq!(left(Duration::from_secs(3_600)).await, [true, true], "it was used just now");
         assert_eq!(left(Duration::ZERO).await, [true, false]);
+    }
+
+    #[tokio::test]
+    async fn an_agent_that_knows_no_layers_gets_the_whole_file_once_all_are_here() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let store = Store::open(folder.path()).expect("opened");
+        let rest = [[1; 512], [3; 512]].concat();
+        let layer = vec![2; 2 * ARCHIVE_PART_BYTES];
+        let whole = [&rest[..512], &layer, &rest[512..]].concat();
+        let file =
+            ImageFile::parse(&format!("{} {} {}@512", id(&whole), id(&rest), id(&layer))).expect("valid");
+        store.append(id(&rest), 0, rest.into()).await.expect("written");
+        store.append(id(&layer), 0, layer[..9].to_vec().into()).await.expect("written");
+        assert_eq!(store.missing(file.archives()).await.expect("readable"), [id(&layer)].into());
+        assert_eq!(read(&store, file.clone(), 0).await, None);
+        store.append(id(&layer), 9, layer[9..].to_vec().into()).await.expect("written");
+        for offset in [0, 512, 600, whole.len() - 1] {
+            let found = read(&store, file.clone(), offset as u64).await;
+            assert!(found.as_deref() == Some(&whole[offset..]), "{offset}");
+        }
     }
 }

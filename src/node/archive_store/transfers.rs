@@ -10,9 +10,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use hyper::body::Bytes;
+use mesita_agent::containerizer::KeptArchives;
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
-use mesita_api::interfaces::archives::{ArchiveSource, ClusterImage};
+use mesita_messages::images::KeptImage;
 use mesita_transport::Dialler;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -161,7 +162,7 @@ impl Transfer {
 }
 
 #[async_trait]
-impl ArchiveSource for Archives {
+impl KeptArchives for Archives {
     async fn open(
         &self,
         archive: ArchiveId,
@@ -173,23 +174,17 @@ impl ArchiveSource for Archives {
         opened.ok_or_else(|| ApiError::Unavailable("the archive was removed meanwhile".to_owned()))
     }
 
-    async fn find_image(&self, name: &str) -> Result<Option<ClusterImage>, ApiError> {
+    async fn find_image(&self, name: &str) -> Result<Option<KeptImage>, ApiError> {
         if let Masters::Here(registry) = &self.masters {
-            return Ok(image_in(&registry.view(), name));
+            return Ok(registry.view().service().images().find_kept(name));
         }
         let mut problem = "no master is known".to_owned();
         for address in self.masters.addresses() {
             match self.dialler.image(&address, name).await {
-                Ok(found) => return Ok(found.map(|(name, archive)| ClusterImage { name, archive })),
+                Ok(found) => return Ok(found),
                 Err(error) => problem = error.to_string(),
             }
         }
         Err(ApiError::Unavailable(problem))
     }
-}
-
-/// Finds an image in the registry.
-pub(crate) fn image_in(state: &mesita_registry::core::State, name: &str) -> Option<ClusterImage> {
-    let image = state.service().images().find(name)?;
-    Some(ClusterImage { name: image.name.clone(), archive: ArchiveId::parse(&image.archive)? })
 }

@@ -1,6 +1,6 @@
 //! Takes archives from clients, on the leading master.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,9 +13,11 @@ use mesita_api::interfaces::archives::{
     ReceivedArchive,
 };
 use mesita_base::clock::SystemClock;
+use mesita_base::future::BoxFuture;
 use mesita_base::id::NodeId;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_registry::core::{COMPLETES_SERVICES, Change, Standing, State};
+use mesita_messages::images::{ImageFile, LayersApi};
+use mesita_registry::core::{COMPLETES_SERVICES, Change, SHARES_LAYERS, Standing, State};
 use mesita_registry::run::{RecordError, Registry};
 use mesita_state::{Command, ImageChange, MAX_IMAGES, StoredImage};
 
@@ -41,6 +43,18 @@ impl ArchiveUploads {
     }
 }
 
+impl LayersApi for ArchiveUploads {
+    fn missing_layers(
+        &self,
+        archives: BTreeSet<ArchiveId>,
+    ) -> BoxFuture<'_, Result<BTreeSet<ArchiveId>, ApiError>> {
+        Box::pin(async move {
+            check_knows_layers(&self.registry.view())?;
+            self.store.missing(archives).await.map_err(refused)
+        })
+    }
+}
+
 #[async_trait]
 impl ArchivesApi for ArchiveUploads {
     async fn status(&self) -> Result<ArchivesStatus, ApiError> {
@@ -51,7 +65,8 @@ impl ArchivesApi for ArchiveUploads {
         let images = state.service().images().iter().map(|image| ImageStatus {
             name: image.name.clone(),
             aliases: image.aliases.clone(),
-            archive: image.archive.clone(),
+            archive: ImageFile::parse(&image.archive)
+                .map_or_else(|| image.archive.clone(), |file| file.whole().to_string()),
             stored_at: Timestamp::from_nanos(image.stored_ns).rfc3339_millis(),
         });
         Ok(ArchivesStatus {
@@ -76,7 +91,7 @@ impl ArchivesApi for ArchiveUploads {
     }
 
     async fn put_image(&self, request: KeepImageRequest) -> Result<(), ApiError> {
-        let image = image(request, self.clock.now().wall)?;
+        let mut image = image(request, self.clock.now().wall)?;
         let state = self.registry.view();
         if state.version() < COMPLETES_SERVICES {
             let problem = "some master runs an earlier version without images: upgrade all masters first";
@@ -88,15 +103,14 @@ impl ArchivesApi for ArchiveUploads {
                 "the masters keep {MAX_IMAGES} images already; remove one with `mesita image rm NAME`"
             )));
         }
-        let is_here = match ArchiveId::parse(&image.archive) {
-            Some(archive) => self.received(archive).await?.is_complete,
-            None => false,
-        };
-        if !is_here {
-            let problem = format!("the leading master does not have the archive of {}: send it", image.name);
-            return Err(ApiError::Conflict(problem));
+        for file in forms_of(&state, &image.archive)? {
+            if self.store.missing(file.archives()).await.map_err(refused)?.is_empty() {
+                image.archive = file.to_string();
+                return self.record(ImageChange::Put(image)).await;
+            }
         }
-        self.record(ImageChange::Put(image)).await
+        let problem = format!("the leading master does not have the archive of {}: send it", image.name);
+        Err(ApiError::Conflict(problem))
     }
 
     async fn describe_image(&self, request: DescribeImageRequest) -> Result<ImageDescription, ApiError> {
@@ -118,6 +132,25 @@ impl ArchivesApi for ArchiveUploads {
         }
         self.record(ImageChange::Remove { names: vec![name] }).await
     }
+}
+
+/// A master that knows no layers would neither copy nor keep them.
+fn check_knows_layers(state: &State) -> Result<(), ApiError> {
+    if state.version() < SHARES_LAYERS {
+        let problem = "some master runs an earlier version without layers: send the image in one piece";
+        return Err(ApiError::NotImplemented(problem.to_owned()));
+    }
+    Ok(())
+}
+
+/// The ways in which this master may have the file that a client names. The list of images shows only the IDs of whole files.
+fn forms_of(state: &State, named: &str) -> Result<Vec<ImageFile>, ApiError> {
+    let Some(file) = ImageFile::parse(named) else { return Ok(Vec::new()) };
+    if file.is_divided() {
+        check_knows_layers(state)?;
+        return Ok(vec![file]);
+    }
+    Ok(vec![state.service().images().file_with(file.whole()), file])
 }
 
 /// The machines that run tasks, with the host names of their agents.
@@ -185,5 +218,27 @@ mod tests {
         for (name, alias) in [("web:dev", "web"), (pinned, "../web"), ("a b", "web")] {
             assert!(image(request(name, alias), Timestamp::default()).is_err(), "{name} {alias}");
         }
+    }
+
+    #[test]
+    fn layers_wait_for_all_masters_and_a_whole_file_stands_for_its_layers() {
+        let [whole, rest, layer] =
+            [2048, 1536, 512].map(|size_bytes| ArchiveId { digest: [1; 32], size_bytes });
+        let archive = format!("{whole} {rest} {layer}@512");
+        let divided = ImageFile::parse(&archive).expect("valid");
+        let apply =
+            |state: &mut State, change| state.apply(RegistryCommand { time: Timestamp::default(), change });
+        let mut state = State::default();
+        apply(&mut state, Change::CreateCluster { cluster_id: "c".to_owned(), version: SHARES_LAYERS - 1 });
+        assert!(matches!(forms_of(&state, &archive), Err(ApiError::NotImplemented(_))));
+        apply(&mut state, Change::RaiseVersion(SHARES_LAYERS));
+        assert_eq!(forms_of(&state, &archive).expect("allowed"), std::slice::from_ref(&divided));
+        let image = StoredImage { archive, ..StoredImage::default() };
+        apply(&mut state, Change::Service(Command::Images(ImageChange::Put(image))));
+        assert_eq!(
+            forms_of(&state, &whole.to_string()).expect("allowed"),
+            [divided, ImageFile::undivided(whole)]
+        );
+        assert_eq!(forms_of(&state, "no archive").expect("allowed"), []);
     }
 }

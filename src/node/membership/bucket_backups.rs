@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
+use mesita_agent::containerizer::KeptArchives;
 use mesita_api::backup_policy::RECIPIENTS_SECRET;
 use mesita_api::cluster_backups::{ClusterBackup, ClusterSchedule};
 use mesita_api::interfaces::MarathonApi;
-use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::Request;
 use mesita_api::transfers::{BackupStore, OperationRequest};
@@ -40,7 +40,7 @@ pub(crate) struct BucketBackups {
     pub(crate) services: Arc<dyn MarathonApi>,
     pub(crate) service_status: Arc<dyn ServiceStatusApi>,
     pub(crate) keys: SecretKeys,
-    pub(crate) archives: Arc<OnceLock<Arc<dyn ArchiveSource>>>,
+    pub(crate) archives: Arc<OnceLock<Arc<dyn KeptArchives>>>,
     pub(crate) uploads: ClusterUploads,
     pub(crate) data_dir: PathBuf,
     pub(crate) clock: Arc<SystemClock>,

@@ -19,6 +19,7 @@ use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::id::NodeId;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_crypto::secrets::{SecretKey, SecretKeys};
+use mesita_messages::images::KeptImage;
 use mesita_registry::core::{Change, MasterEntry, REMEMBERS_JOINS};
 use mesita_registry::run::{Leadership, RecordError, Registry};
 use mesita_transport::{
@@ -32,7 +33,7 @@ use tower_service::Service as _;
 use super::api_tokens::ApiTokens;
 use super::identity::entry_of;
 use super::{NodeReports, authority};
-use crate::archive_store::{self, image_in};
+use crate::archive_store;
 
 /// The largest difference between the clocks of this master and of a node that joins.
 const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(300);
@@ -334,13 +335,15 @@ impl mesita_transport::PeerHandler for PeerService {
     }
 
     async fn archive(&self, archive: ArchiveId, offset_bytes: u64) -> Result<ArchiveParts, PeerRefusal> {
-        let found = self.archives.read(archive, offset_bytes).await;
+        // An agent that knows no layers asks for the whole file of an image.
+        let file = self.registry.view().service().images().file_with(archive);
+        let found = self.archives.read(file, offset_bytes).await;
         let found = found.map_err(|error| PeerRefusal::Unavailable(error.to_string()))?;
         found.ok_or_else(|| PeerRefusal::Unavailable("this master does not have the archive".to_owned()))
     }
 
-    fn image(&self, name: &str) -> Option<(String, ArchiveId)> {
-        image_in(&self.registry.view(), name).map(|image| (image.name, image.archive))
+    fn image(&self, name: &str) -> Option<KeptImage> {
+        self.registry.view().service().images().find_kept(name)
     }
 
     fn report(&self, node_id: NodeId, report: NodeReport, certificate_end: Option<Timestamp>) {

@@ -31,6 +31,7 @@ use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
 use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pin};
+use mesita_os::file_ranges::FileRanges;
 
 use self::mounts::{Delivery, DeployContext, Mount};
 pub(crate) use self::secrets::prepare_secrets;
@@ -392,7 +393,8 @@ impl<'a> Shipment<'a> {
         let archive = archive_of(&mut file)?;
         if let Some(display) = &mut self.display {
             let mut show = |_: u64| display.set(&name, "sending to the cluster");
-            self.archives.send(archive, &mut file, &mut show).await?;
+            let content = FileRanges::of(file.into(), 0..archive.size_bytes);
+            self.archives.send(archive, &content, &mut show).await?;
         }
         Ok(SnapshotPath { archive, name })
     }

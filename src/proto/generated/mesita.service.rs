@@ -820,7 +820,7 @@ pub struct Image {
     /// The pinned name, which means exactly this content.
     #[prost(string, required, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The archive with the image: its SHA-256 and its size, as a text.
+    /// The archive with the image: its SHA-256 and its size, as a text. From version 13, the archives of its layers may follow.
     #[prost(string, required, tag = "2")]
     pub archive: ::prost::alloc::string::String,
     /// When a client last named the image.

@@ -234,6 +234,9 @@ pub struct ImageReply {
     /// The archive with the image, as in ArchiveRequest.
     #[prost(string, tag = "2")]
     pub archive: ::prost::alloc::string::String,
+    /// The archives that the image consists of, in the text of `ImageFile`. Earlier versions know only the whole one.
+    #[prost(string, optional, tag = "3")]
+    pub file: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaderRequest {

@@ -105,7 +105,7 @@ async fn every_node_may_copy_archives_and_find_images() {
     let error = agent.archive(&node.address, other, 0).await.map(drop).expect_err("it has another one");
     assert_eq!(refused(&error), "not here");
     let found = agent.image(&node.address, "web").await;
-    assert_eq!(found, Ok(Some(("web:pinned".to_owned(), archive))));
+    assert_eq!(found, Ok(Some(super::support::largest_image())));
     assert_eq!(agent.image(&node.address, "db").await, Ok(None));
 }
 

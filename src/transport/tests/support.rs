@@ -15,6 +15,7 @@ use mesita_base::id::NodeId;
 use mesita_base::time::{Clock as _, Timestamp};
 use mesita_consensus::link::{Frame, Network as _, PeerEvent, SendError};
 use mesita_crypto::secrets::SecretKey;
+use mesita_messages::images::{ImageFile, KeptImage, Layer, MAX_LAYERS};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -220,9 +221,8 @@ impl PeerHandler for TestHandler {
         Ok(parts)
     }
 
-    fn image(&self, name: &str) -> Option<(String, ArchiveId)> {
-        let (archive, _) = self.lock().archive.clone().filter(|_| name == "web")?;
-        Some(("web:pinned".to_owned(), archive))
+    fn image(&self, name: &str) -> Option<KeptImage> {
+        (name == "web").then(largest_image)
     }
 
     fn report(&self, node_id: NodeId, report: NodeReport, certificate_end: Option<Timestamp>) {
@@ -356,4 +356,13 @@ pub(super) async fn raw(
 ) -> Result<crate::dial::Connection, crate::CallError> {
     let verifier = crate::verify::MasterVerifier::member(trusted, None);
     crate::dial::open(address, shown, verifier, 1 << 20, crate::limits::STREAM_WINDOW).await
+}
+
+/// An image with as many layers as there can be, each of a gigabyte.
+pub(super) fn largest_image() -> KeptImage {
+    let archive = |size_bytes| ArchiveId { digest: [1; 32], size_bytes };
+    let count = MAX_LAYERS as u64;
+    let layers = (1..=count).map(|number| Layer { archive: archive(1 << 30), offset_bytes: number << 20 });
+    let file = ImageFile::divided(archive((count + 1) << 30), archive(1 << 30), layers.collect());
+    KeptImage { name: "web:pinned".to_owned(), file: file.expect("they fit") }
 }

@@ -27,11 +27,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use async_trait::async_trait;
+use mesita_agent::containerizer::KeptArchives;
 use mesita_agent::containerizer::remote::TaskFinder;
 use mesita_api::autoscaling::RequestCounts;
 use mesita_api::discovery::NodeAddress;
 use mesita_api::interfaces::AgentApi;
-use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_base::id::NodeId;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_transport::Credentials;
@@ -77,7 +77,7 @@ pub struct ClusterAccess {
     /// For connections to them.
     pub credentials: Option<Credentials>,
     /// The archives that the masters keep.
-    pub archives: Option<Arc<dyn ArchiveSource>>,
+    pub archives: Option<Arc<dyn KeptArchives>>,
 }
 
 impl Worker {

@@ -10,8 +10,8 @@ use std::sync::{Mutex, Weak};
 
 use bollard::models::{ContainerState, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListVolumesOptionsBuilder};
+use mesita_agent::containerizer::KeptArchives;
 use mesita_api::docker::is_name;
-use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::volume_orders::TransferError;
 
 use super::creation::remove_with_stopped_users;
@@ -170,7 +170,7 @@ impl EngineVolumes {
     pub async fn get_image(
         &self,
         name: &str,
-        masters: Option<&dyn ArchiveSource>,
+        masters: Option<&dyn KeptArchives>,
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
         if find_image(client, name).await.map_err(TransferError::passing)?.is_some() {

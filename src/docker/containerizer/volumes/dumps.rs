@@ -13,8 +13,8 @@ use std::{fs, io};
 use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use bytes::Bytes;
+use mesita_agent::containerizer::KeptArchives;
 use mesita_api::dumps::LoadSettings;
-use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::task_labels::TaskLabels;
 use mesita_api::transfers::DumpCommands;
 use mesita_api::v1;
@@ -100,7 +100,7 @@ impl EngineVolumes {
     pub async fn load_dump(
         &self,
         load: DumpLoad<'_>,
-        masters: Option<&dyn ArchiveSource>,
+        masters: Option<&dyn KeptArchives>,
     ) -> Result<(), TransferError> {
         let mut service = in_directory(load.directory, DumpedService::open).await?;
         Box::pin(self.update_settings(&mut service, load, masters)).await?;
@@ -126,7 +126,7 @@ impl EngineVolumes {
         &self,
         service: &mut DumpedService,
         load: DumpLoad<'_>,
-        masters: Option<&dyn ArchiveSource>,
+        masters: Option<&dyn KeptArchives>,
     ) -> Result<(), TransferError> {
         let has_made_dump = |task: &&v1::TaskInfo| {
             TaskLabels::of(task)
