@@ -2,6 +2,10 @@
 
 use std::process::ExitCode;
 
+/// Only the binary chooses an allocator. A program that uses the library keeps its own.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     mesita_cli::main()
 }

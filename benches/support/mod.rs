@@ -10,6 +10,11 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+/// That of the binary, because some benchmarks run its code in their own process.
+#[cfg(feature = "cli")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 static HAS_SKIPPED: AtomicBool = AtomicBool::new(false);
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
