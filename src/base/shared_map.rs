@@ -10,6 +10,7 @@
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::{fmt, slice};
 
 /// Maximum number of entries in a chunk. A change copies a pointer for each of them if the chunk is shared.
@@ -23,6 +24,7 @@ pub struct SharedMap<K, V, N = ()> {
     /// Sorted by key. None is empty.
     blocks: Arc<Vec<Arc<Block<K, V, N>>>>,
     len: usize,
+    recent: RecentPlace,
 }
 
 /// Neighbouring chunks, sorted by key. None is empty.
@@ -30,6 +32,26 @@ type Block<K, V, N> = Vec<Arc<Chunk<K, V, N>>>;
 
 /// The place of a chunk: the index of its block, and its index there.
 type ChunkPlace = (usize, usize);
+
+/// Where the last search has ended. The next one is often for the same key or a neighbour. It is only a hint: any value is safe.
+#[derive(Default)]
+struct RecentPlace([AtomicUsize; 3]);
+
+impl RecentPlace {
+    #[inline]
+    fn get(&self) -> (ChunkPlace, usize) {
+        let [block, chunk, entry] = &self.0;
+        ((block.load(Relaxed), chunk.load(Relaxed)), entry.load(Relaxed))
+    }
+
+    #[inline]
+    fn set(&self, place: ChunkPlace, at: usize) {
+        let [block, chunk, entry] = &self.0;
+        block.store(place.0, Relaxed);
+        chunk.store(place.1, Relaxed);
+        entry.store(at, Relaxed);
+    }
+}
 
 /// Neighbouring entries of a [`SharedMap`].
 pub struct Chunk<K, V, N> {
@@ -133,9 +155,29 @@ impl<K: Ord, V, N> SharedMap<K, V, N> {
     where
         K: Borrow<Q>,
     {
-        let place = self.chunk_for(key);
-        let at = self.chunk(place)?.position(key).ok()?;
-        Some((place, at))
+        let (place, position) = self.locate(key)?;
+        Some((place, position.ok()?))
+    }
+
+    /// The chunk for a key, and [`Chunk::position`] there. `None` if the map is empty.
+    fn locate<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(ChunkPlace, Result<usize, usize>)>
+    where
+        K: Borrow<Q>,
+    {
+        let (recent, at) = self.recent.get();
+        let entries = self.chunk(recent).map_or(&[][..], |chunk| &chunk.entries);
+        let order = |entry: Option<&(K, Arc<V>)>| entry.map(|(own, _)| key.cmp(own.borrow()));
+        let is_in_recent = match order(entries.get(at)) {
+            Some(Ordering::Equal) => return Some((recent, Ok(at))),
+            Some(Ordering::Less) => order(entries.first()).is_some_and(Ordering::is_ge),
+            Some(Ordering::Greater) => order(entries.last()).is_some_and(Ordering::is_le),
+            None => false,
+        };
+        let place = if is_in_recent { recent } else { self.chunk_for(key) };
+        let position = self.chunk(place)?.position(key);
+        let (Ok(at) | Err(at)) = position;
+        self.recent.set(place, at);
+        Some((place, position))
     }
 
     /// The entry of a key.
@@ -346,15 +388,14 @@ impl<K: Ord + Clone, V: Clone, N: Default> SharedMap<K, V, N> {
 
     /// Sets the value of a key. Returns its previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        if self.blocks.is_empty() {
+        let Some((place, position)) = self.locate(&key) else {
             let chunk = Chunk { entries: vec![(key, Arc::new(value))], notes: N::default() };
             self.blocks = Arc::new(vec![Arc::new(vec![Arc::new(chunk)])]);
             self.len = 1;
             return None;
-        }
-        let place = self.chunk_for(&key);
+        };
         let chunk = self.chunk_mut(place);
-        let at = match chunk.position(&key) {
+        let at = match position {
             Ok(at) => {
                 let old = std::mem::replace(&mut chunk.entries[at].1, Arc::new(value));
                 return Some(Arc::unwrap_or_clone(old));
@@ -437,13 +478,13 @@ impl<K: Ord + Clone, V: Clone, N: Default> SharedMap<K, V, N> {
 /// Copies only a pointer.
 impl<K, V, N> Clone for SharedMap<K, V, N> {
     fn clone(&self) -> Self {
-        Self { blocks: Arc::clone(&self.blocks), len: self.len }
+        Self { blocks: Arc::clone(&self.blocks), len: self.len, recent: RecentPlace::default() }
     }
 }
 
 impl<K, V, N> Default for SharedMap<K, V, N> {
     fn default() -> Self {
-        Self { blocks: Arc::default(), len: 0 }
+        Self { blocks: Arc::default(), len: 0, recent: RecentPlace::default() }
     }
 }
 

@@ -115,7 +115,8 @@ impl Resources {
                     if own.any(|own| own.value.overlaps(&value)) {
                         repeated = Some(identity.name.clone());
                     }
-                    sum.add_amount(&identity, &Amount { value, copies: amount.copies });
+                    let key = Arc::new(identity);
+                    sum.add_with_key(&key, &Amount { value, copies: amount.copies }, || Arc::clone(&key));
                 }
             }
         }
@@ -182,6 +183,14 @@ impl Resources {
             *self = Self::default();
             return Ok(());
         }
+        // If no step can fail, no copy is needed to return to.
+        let cannot_fail = other.is_divisible() && self.contains(other);
+        if cannot_fail {
+            for (identity, amount) in other.amounts() {
+                self.subtract_amount(identity, amount);
+            }
+            return Ok(());
+        }
         let mut left = self.clone();
         for (identity, amount) in other.amounts() {
             if !left.subtract_amount(identity, amount) {
@@ -218,7 +227,7 @@ impl Resources {
     /// Whether these resources contain `other`.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
-        if !other.entries.keys().any(|identity| identity.shared || identity.never_merges()) {
+        if other.is_divisible() {
             return other.amounts().all(|(identity, wanted)| {
                 self.entries
                     .get(identity)
@@ -226,6 +235,11 @@ impl Resources {
             });
         }
         self.clone().subtract(other).is_ok()
+    }
+
+    /// Whether it has no volume, nor anything else that can only be taken as a whole.
+    fn is_divisible(&self) -> bool {
+        !self.entries.keys().any(|identity| identity.shared || identity.never_merges())
     }
 
     /// A copy with `change` applied to each identity.
