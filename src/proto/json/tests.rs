@@ -192,3 +192,30 @@ fn maps_and_alternatives() {
     let written: Value = serde_json::from_str(&to_string(&read)).expect("JSON");
     assert_eq!(written, constraint);
 }
+
+fn written(write: impl FnOnce(&mut super::Writer)) -> String {
+    let mut writer = super::Writer::default();
+    write(&mut writer);
+    writer.finish()
+}
+
+#[test]
+fn numbers_have_their_shortest_text() {
+    let counts = (0..12_000).chain(u32::MAX - 2_000..=u32::MAX).chain((0..10).map(|power| 10_u32.pow(power)));
+    let amounts = counts.map(|count| f64::from(count) / 1_000.0);
+    for value in amounts.chain([0.1 + 0.2, 0.0005, 4_294_967.296, 1e21]) {
+        for value in [value, -value, value.next_up()] {
+            assert_eq!(written(|w| w.double(value)), format!("{value:?}"));
+        }
+    }
+}
+
+#[test]
+fn a_character_is_escaped_at_any_place() {
+    for letter in ['"', '\\', '\n', '\0', '\u{1f}', ' ', '\u{7f}', 'é'] {
+        for length in 0..40 {
+            let text = format!("{}{letter}ü{letter}", "a".repeat(length));
+            assert_eq!(written(|w| w.string(&text)), json!(text).to_string());
+        }
+    }
+}

@@ -11,6 +11,9 @@ use bytes::Bytes;
 use super::Json;
 use crate::pieces::Pieces;
 
+/// Room for the usual text of [`shared_elements`], so that it is not copied while it grows.
+const ELEMENTS_CAPACITY_BYTES: usize = 32 << 10;
+
 /// Builds a JSON text.
 #[derive(Debug, Default)]
 pub struct Writer {
@@ -32,9 +35,22 @@ impl AsRef<[u8]> for SharedText {
 
 /// Writes the elements of a list, separated by commas, as a text for [`Writer::shared`].
 pub fn shared_elements<T>(items: impl IntoIterator<Item = T>, each: impl FnMut(&mut Writer, T)) -> Arc<str> {
-    let mut writer = Writer::default();
+    let mut writer = Writer { out: String::with_capacity(ELEMENTS_CAPACITY_BYTES), ..Writer::default() };
     writer.elements(items, each);
     writer.finish().into()
+}
+
+#[inline]
+fn needs_escape(byte: u8) -> bool {
+    byte < b' ' || byte == b'"' || byte == b'\\'
+}
+
+/// A number as its count of thousandths, if that is exact, as for all amounts of resources.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the comparison finds any loss")]
+fn thousandths(value: f64) -> Option<u32> {
+    let count = (value * 1_000.0 + 0.5) as u32;
+    let is_exact = (f64::from(count) / 1_000.0).to_bits() == value.to_bits();
+    is_exact.then_some(count)
 }
 
 impl Writer {
@@ -68,6 +84,7 @@ impl Writer {
         pieces.join_short()
     }
 
+    #[inline]
     fn separate(&mut self) {
         if self.comma {
             self.out.push(',');
@@ -76,6 +93,7 @@ impl Writer {
     }
 
     /// Writes the key of a member. The caller writes the value next.
+    #[inline]
     pub fn key(&mut self, name: &str) {
         self.separate();
         self.string(name);
@@ -93,6 +111,7 @@ impl Writer {
     }
 
     /// Appends a JSON text unchanged.
+    #[inline]
     pub fn raw(&mut self, text: &str) {
         self.out.push_str(text);
         self.comma = true;
@@ -105,20 +124,27 @@ impl Writer {
     }
 
     /// Writes a string, with escapes.
+    #[inline]
     pub fn string(&mut self, text: &str) {
         self.out.push('"');
-        let mut rest = text;
-        // Most strings need no escapes.
-        while let Some(at) = rest.bytes().position(|byte| byte < b' ' || matches!(byte, b'"' | b'\\')) {
-            let (plain, escaped) = rest.split_at(at);
-            self.out.push_str(plain);
-            let mut letters = escaped.chars();
-            letters.next().into_iter().for_each(|letter| self.escape(letter));
-            rest = letters.as_str();
+        // Most strings need no escapes. Without an early exit, the compiler checks many bytes at once.
+        if text.bytes().fold(false, |found, byte| found | needs_escape(byte)) {
+            self.push_escaped(text);
+        } else {
+            self.out.push_str(text);
         }
-        self.out.push_str(rest);
         self.out.push('"');
         self.comma = true;
+    }
+
+    #[cold]
+    fn push_escaped(&mut self, mut rest: &str) {
+        while let Some(at) = rest.bytes().position(needs_escape) {
+            self.out.push_str(&rest[..at]);
+            self.escape(char::from(rest.as_bytes()[at]));
+            rest = &rest[at + 1..];
+        }
+        self.out.push_str(rest);
     }
 
     /// Writes a character that must not appear in a string as it is.
@@ -151,7 +177,10 @@ impl Writer {
 
     /// Writes a number, always with a fraction. NaN and infinity are written as strings.
     pub fn double(&mut self, value: f64) {
-        if value.is_finite() {
+        if let Some(count) = thousandths(value) {
+            self.push_thousandths(count);
+            self.comma = true;
+        } else if value.is_finite() {
             // Writing to a string cannot fail.
             let _ = write!(self.out, "{value:?}");
             self.comma = true;
@@ -161,6 +190,22 @@ impl Writer {
             self.raw("\"Infinity\"");
         } else {
             self.raw("\"-Infinity\"");
+        }
+    }
+
+    /// Gives the same text as the formatting of a float, in a fraction of the time.
+    fn push_thousandths(&mut self, count: u32) {
+        let digit = |number: u32| char::from(b'0' + (number % 10) as u8);
+        let whole = count / 1_000;
+        for power in (0..=whole.checked_ilog10().unwrap_or(0)).rev() {
+            self.out.push(digit(whole / 10_u32.pow(power)));
+        }
+        self.out.push('.');
+        for unit in [100, 10, 1] {
+            self.out.push(digit(count / unit));
+            if count.is_multiple_of(unit) {
+                break;
+            }
         }
     }
 

@@ -11,12 +11,14 @@ use crate::v1;
 const ALWAYS_PRESENT: [&str; 4] = ["disk", "mem", "gpus", "cpus"];
 
 /// Writes a member with a text.
+#[inline]
 pub fn text(w: &mut Writer, key: &str, value: &str) {
     w.key(key);
     w.string(value);
 }
 
 /// Writes a member with a number, always with a fraction.
+#[inline]
 pub fn number(w: &mut Writer, key: &str, value: f64) {
     w.key(key);
     w.double(value);
