@@ -12,7 +12,7 @@ use mesita_base::time::Now;
 
 use super::io::Effect;
 use super::offers::{self, Offer};
-use super::operations::OfferedResources;
+use super::operations::{LastChecked, OfferedResources};
 use super::state::Master;
 use super::wire;
 
@@ -119,6 +119,7 @@ impl Master {
             original: Resources::new(),
             remaining: Resources::new(),
             withheld: Resources::new(),
+            last_checked: LastChecked::default(),
         };
         for offer in &offers {
             offered.original.add(&offer.resources);

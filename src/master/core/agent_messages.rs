@@ -19,9 +19,7 @@ impl Master {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(contact) = self.connections.agent_of(link).and_then(|id| self.agents.contact_mut(id)) {
-            contact.note_message(now.mono);
-        }
+        self.note_message(link, now);
         match message {
             from_agent::Message::Register(register) => self.register(link, register.into(), now, effects),
             from_agent::Message::Reregister(register) => self.reregister(link, register.into(), now, effects),
@@ -38,6 +36,13 @@ impl Master {
             from_agent::Message::OperationUpdate(update) => self.operation_update(link, update, now, effects),
             // Pongs need no more than `note_message` above, and the run loop handles answers to API calls.
             from_agent::Message::Pong(_) | from_agent::Message::AgentAnswer(_) => {}
+        }
+    }
+
+    /// Notes that an agent is alive.
+    pub(super) fn note_message(&mut self, link: LinkId, now: Now) {
+        if let Some(contact) = self.connections.agent_of(link).and_then(|id| self.agents.contact_mut(id)) {
+            contact.note_message(now.mono);
         }
     }
 

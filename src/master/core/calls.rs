@@ -33,7 +33,8 @@ impl Master {
     ) -> Result<Answer, ApiError> {
         use call::Type;
 
-        let id = FrameworkId::new(call.framework_id.as_ref().map_or("", |id| id.value.as_str()));
+        let named = call.framework_id.as_ref().map_or("", |id| id.value.as_str());
+        let id = self.frameworks.id_of(named).unwrap_or_else(|| FrameworkId::new(named));
         self.authenticate(&id, stream_id, principal)?;
         let kind = call.r#type();
         self.count_call(&id, kind, &call);

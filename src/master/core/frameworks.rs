@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::resources::Resources;
 use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId, OfferId, Role, TaskId};
 use mesita_base::shared_map::SharedMap;
@@ -14,7 +13,7 @@ use mesita_registry::core::{MAX_REMOVED_FRAMEWORKS, State as Registry};
 use super::framework_check;
 use super::io::ConnId;
 use super::metrics::FrameworkMetrics;
-use super::tasks::{EndedTasks, Task, Tasks};
+use super::tasks::{EndedTasks, SharedParts, Task, Tasks};
 use crate::allocator::{Capabilities, FrameworkSpec};
 
 /// After a master fail-over, a disconnected framework has at least this long to resubscribe: clients notice a dead
@@ -192,8 +191,7 @@ pub(super) struct Framework {
     /// Change it with `add_task`, `remove_task` and `take_tasks`, which also count the tasks.
     pub(super) tasks: Tasks,
     pub(super) completed: EndedTasks,
-    /// The resources of the newest task. The next one shares them if it has the same.
-    pub(super) last_resources: Resources,
+    pub(super) shared_parts: SharedParts,
     /// Tasks on agents that are unreachable, and may return.
     pub(super) unreachable: Tasks,
     /// Only `offers` changes this list.

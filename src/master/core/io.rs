@@ -1,10 +1,12 @@
 //! The inputs of the master's core, and the effects that it returns.
 
 use mesita_api::ApiError;
-use mesita_api::agent_protocol::{from_agent, to_agent};
+use mesita_api::agent_protocol::{Reregister, from_agent, to_agent};
 use mesita_api::v1::{master, scheduler};
 use mesita_base::id::NodeId;
 use mesita_registry::core::{Change, Reply};
+
+use super::ReportedTasks;
 
 /// A scheduler's event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,6 +74,15 @@ pub enum Input {
         /// The message.
         message: Box<from_agent::Message>,
     },
+    /// As [`Input::Agent`] with a REREGISTER, if the caller has already converted its tasks.
+    AgentReturned {
+        /// The agent's connection.
+        link: LinkId,
+        /// The message without its tasks.
+        message: Box<Reregister>,
+        /// The tasks.
+        tasks: ReportedTasks,
+    },
     /// An agent's connection ended.
     AgentDisconnected {
         /// The connection.
@@ -138,6 +149,8 @@ impl Effect {
         Self::SendToScheduler { conn, event: Box::new(event) }
     }
 
+    /// Inlined, so that a short message is not copied with the room of the longest one, which is 7 KB.
+    #[inline(always)]
     pub(super) fn to_agent(link: LinkId, message: to_agent::Message) -> Self {
         Self::SendToAgent { link, message: Box::new(message) }
     }

@@ -15,6 +15,7 @@ use mesita_base::time::Now;
 use super::agents::DuplicateTask;
 use super::frameworks::Framework;
 use super::io::{Effect, LinkId};
+use super::reported_tasks::ReportedTasks;
 use super::state::Master;
 use super::tasks::Task;
 use super::wire::{self, Registration};
@@ -45,17 +46,7 @@ impl Master {
         }
         self.add_reported_executors(id, registration.executors, now);
         self.add_reported_operations(id, registration.operations, now, effects);
-        let mut reported = BTreeSet::new();
-        for task in registration.tasks {
-            let key = self
-                .frameworks
-                .id_of(&task.framework_id.value)
-                .map(|id| (id, TaskId::new(&task.task_id.value)));
-            if let Some(key) = key {
-                reported.insert(key.clone());
-                self.add_reported_task(id, key.0, key.1, task, was_lost, now, effects);
-            }
-        }
+        let reported = self.add_reported_tasks(id, registration.tasks, was_lost, now, effects);
         #[cfg(planted)]
         if planted::has(Bug::KillReturned) && was_lost {
             for (framework_id, task_id) in &reported {
@@ -72,85 +63,113 @@ impl Master {
         self.repeat_kills(id, link, effects);
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the task, and all that decides what becomes of it")]
-    fn add_reported_task(
+    /// Records the tasks of the frameworks that the master knows, and returns their keys.
+    fn add_reported_tasks(
         &mut self,
         agent_id: &AgentId,
+        tasks: ReportedTasks,
+        was_lost: bool,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> BTreeSet<(FrameworkId, TaskId)> {
+        let mut reported = BTreeSet::new();
+        // A charge costs the allocator as much for one task as for all.
+        let mut charges: BTreeMap<FrameworkId, Resources> = BTreeMap::new();
+        for (framework_id, mut task) in tasks.0 {
+            let Some((framework_id, framework)) = self.frameworks.active().get_key_value(&framework_id)
+            else {
+                continue;
+            };
+            let framework_id = framework_id.clone();
+            task.agent_id = agent_id.clone();
+            reported.insert((framework_id.clone(), task.id.clone()));
+            if framework.tasks.contains_key(&task.id) {
+                // This may release what an earlier task of the same report has used.
+                self.charge_all(agent_id, std::mem::take(&mut charges));
+                self.update_known_task(framework_id, &task, now, effects);
+                continue;
+            }
+            if task.charged {
+                charges.entry(framework_id.clone()).or_default().add(&task.resources);
+            }
+            self.add_unknown_task(framework_id, task, was_lost, now, effects);
+        }
+        self.charge_all(agent_id, charges);
+        reported
+    }
+
+    fn charge_all(&mut self, agent_id: &AgentId, charges: BTreeMap<FrameworkId, Resources>) {
+        for (framework_id, resources) in charges {
+            self.allocator.charge(&framework_id, agent_id, &resources);
+        }
+    }
+
+    /// Handles the report of a task whose id the framework has: it may have ended, or be a duplicate.
+    fn update_known_task(&mut self, id: FrameworkId, reported: &Task, now: Now, effects: &mut Vec<Effect>) {
+        let Some(framework) = self.frameworks.get_mut(&id) else { return };
+        let Some(known) = framework.tasks.get_mut(&reported.id) else { return };
+        if known.agent_id != reported.agent_id {
+            self.add_duplicate(id, reported, now);
+        } else if known.charged && reported.has_ended() {
+            let state = reported.state();
+            let counts = &mut framework.metrics;
+            Arc::make_mut(counts).move_task(known.state(), state);
+            known.charged = false;
+            known.state = state.into();
+            self.monitoring.task_changed(counts, &id, state, &last_status(reported), effects);
+            self.allocator.release(&id, &known.agent_id, &known.resources, None, now.mono);
+        }
+    }
+
+    /// Records a task. The caller charges the framework for it.
+    fn add_unknown_task(
+        &mut self,
         id: FrameworkId,
-        task_id: TaskId,
-        wire_task: v1::Task,
+        task: Task,
         was_lost: bool,
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        let state = wire::state_of(&wire_task);
         let Some(framework) = self.frameworks.get_mut(&id) else { return };
-        if let Some(known) = framework.tasks.get_mut(&task_id) {
-            if &known.agent_id != agent_id {
-                self.add_duplicate(agent_id, (id, task_id), &wire_task, now);
-            } else if known.charged && wire::is_terminal(state) {
-                known.charged = false;
-                let resources = known.resources.clone();
-                let before = known.state();
-                known.state = state.into();
-                let counts = &mut framework.metrics;
-                Arc::make_mut(counts).move_task(before, state);
-                let status = last_status(&wire_task, state);
-                self.monitoring.task_changed(counts, &id, state, &status, effects);
-                self.allocator.release(&id, agent_id, &resources, None, now.mono);
-            }
-            return;
-        }
-        if framework.unreachable.get(&task_id).is_some_and(|task| &task.agent_id == agent_id) {
-            framework.unreachable.remove(&task_id);
+        if framework.unreachable.get(&task.id).is_some_and(|known| known.agent_id == task.agent_id) {
+            framework.unreachable.remove(&task.id);
         } else if was_lost {
-            framework.remove_lost(&task_id, agent_id);
+            framework.remove_lost(&task.id, &task.agent_id);
         }
-        let resources = Resources::from_wire(&wire_task.resources).unwrap_or_default();
-        if !wire::is_terminal(state) {
-            self.allocator.charge(&id, agent_id, &resources);
-        }
-        if let (true, Some(conn)) = (was_lost, framework.conn) {
+        if was_lost && let Some(conn) = framework.conn {
             let mut status = wire::master_status(
-                wire_task.task_id.clone(),
-                Some(wire::agent_id(agent_id)),
-                state,
+                wire::task_id(&task.id),
+                Some(wire::agent_id(&task.agent_id)),
+                task.state(),
                 v1::task_status::Reason::AgentReregistered,
                 "Unreachable agent re-registered",
                 now.wall,
             );
-            status.container_status =
-                wire_task.statuses.last().and_then(|last| last.container_status.clone());
+            status.container_status = last_status(&task).container_status;
             effects.push(Effect::to_scheduler(conn, wire::update(status)));
         }
-        let task = Task::new(task_id.clone(), wire_task, agent_id, resources);
         self.monitoring.task_added(&id, &task, effects);
-        framework.add_task(task);
-        if let Some(agent) = self.agents.get_mut(agent_id) {
-            agent.tasks.insert((id, task_id));
+        if let Some(agent) = self.agents.get_mut(&task.agent_id) {
+            agent.tasks.insert((id, task.id.clone()));
         }
+        framework.add_task(task);
     }
 
     /// Records a duplicate task: its id belongs to a task on another agent, because the scheduler started the task
     /// again while this agent was disconnected. The master kills the duplicate, and does not offer its resources
     /// until it has ended.
-    fn add_duplicate(
-        &mut self,
-        agent_id: &AgentId,
-        key: (FrameworkId, TaskId),
-        wire_task: &v1::Task,
-        now: Now,
-    ) {
+    fn add_duplicate(&mut self, framework_id: FrameworkId, task: &Task, now: Now) {
+        let agent_id = &task.agent_id;
         let Some(agent) = self.agents.get_mut(agent_id) else { return };
-        let has_ended = wire::is_terminal(wire::state_of(wire_task));
+        let key = (framework_id, task.id.clone());
+        let has_ended = task.has_ended();
         match agent.duplicates.get_mut(&key) {
             Some(duplicate) if has_ended => {
                 self.allocator.release(&key.0, agent_id, &duplicate.end(), None, now.mono);
             }
             Some(_) => {}
             None => {
-                let used = Resources::from_wire(&wire_task.resources).unwrap_or_default();
-                let charged = if has_ended { Resources::new() } else { used };
+                let charged = if has_ended { Resources::new() } else { task.resources.clone() };
                 self.allocator.charge(&key.0, agent_id, &charged);
                 agent.duplicates.insert(key, DuplicateTask { charged, has_ended });
             }
@@ -188,11 +207,11 @@ impl Master {
         &mut self,
         link: LinkId,
         agent_id: &AgentId,
+        key: (FrameworkId, TaskId),
         update: &agent_protocol::StatusUpdate,
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let key = (FrameworkId::new(&update.framework_id.value), TaskId::new(&update.status.task_id.value));
         let known = self.frameworks.get(&key.0).and_then(|framework| framework.tasks.get(&key.1));
         let runs_elsewhere = known.is_some_and(|task| &task.agent_id != agent_id);
         // Only read the agent at first, because a change drops its encodings.
@@ -257,10 +276,10 @@ impl Master {
 }
 
 /// The last status of a task that an agent reports. The report may contain only the state.
-fn last_status(task: &v1::Task, state: v1::TaskState) -> v1::TaskStatus {
-    task.statuses.last().cloned().unwrap_or_else(|| v1::TaskStatus {
-        task_id: task.task_id.clone(),
-        state: state.into(),
+fn last_status(task: &Task) -> v1::TaskStatus {
+    task.last_status(None).unwrap_or_else(|| v1::TaskStatus {
+        task_id: wire::task_id(&task.id),
+        state: task.state().into(),
         ..Default::default()
     })
 }

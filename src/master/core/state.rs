@@ -22,6 +22,7 @@ use super::offers::Offers;
 use super::proposals::Proposals;
 use super::silence::Liveness;
 use super::subscribe::Subscription;
+use super::wire::Registration;
 use crate::allocator::{self, Allocator};
 
 /// Settings of the master.
@@ -155,6 +156,10 @@ impl Master {
             }
             Input::AgentConnected { link, node } => self.connections.open_link(link, node),
             Input::Agent { link, message } => self.agent_message(link, *message, now, effects),
+            Input::AgentReturned { link, message, tasks } => {
+                self.note_message(link, now);
+                self.reregister(link, Registration { tasks, ..(*message).into() }, now, effects);
+            }
             Input::AgentDisconnected { link } => self.agent_disconnected(link, now, effects),
             Input::Committed { seq, reply } => self.committed(seq, &reply, now, effects),
             Input::Tick => {}

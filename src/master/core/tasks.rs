@@ -3,6 +3,7 @@
 //! A decoded message has room for all its optional parts, and takes ten times the memory of its encoding. So a task keeps
 //! its message and its statuses encoded, beside the few fields that the master decides on.
 
+use std::mem::take;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -52,9 +53,79 @@ pub(super) struct Task {
     pub(super) is_batch: bool,
     /// The latest KILL call of the scheduler for this task.
     pub(super) kill: Option<Box<call::Kill>>,
-    /// The encoded message, without the statuses and the update.
-    definition: Box<[u8]>,
+    /// The encoded [`TaskNames`].
+    names: Box<[u8]>,
+    /// The rest of the encoded message, without the state, the statuses and the update. Tasks that are alike share it.
+    definition: Arc<[u8]>,
     statuses: Vec<Status>,
+}
+
+/// The fields of a [`v1::Task`] that tell it from tasks that are alike, with the same numbers.
+#[derive(Message)]
+struct TaskNames {
+    #[prost(string, required, tag = "1")]
+    name: String,
+    #[prost(message, required, tag = "2")]
+    task_id: v1::TaskId,
+    #[prost(message, required, tag = "5")]
+    agent_id: v1::AgentId,
+}
+
+/// The parts of a framework's newest task. The next one shares them if it has the same.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SharedParts {
+    resources: Resources,
+    definition: Arc<[u8]>,
+}
+
+impl SharedParts {
+    pub(super) fn share_with(&mut self, task: &mut Task) {
+        share(&mut self.resources, &mut task.resources);
+        share(&mut self.definition, &mut task.definition);
+    }
+}
+
+fn share<T: Clone + PartialEq>(newest: &mut T, next: &mut T) {
+    if newest == next { next.clone_from(newest) } else { newest.clone_from(next) }
+}
+
+/// Decodes one task after another into the same message. It decodes a definition only if the last task had another one.
+#[derive(Default)]
+pub(super) struct TaskDecoder<'a> {
+    message: v1::Task,
+    definition: &'a [u8],
+}
+
+impl<'a> TaskDecoder<'a> {
+    /// As [`Task::message`].
+    pub(super) fn decode(&mut self, task: &'a Task) -> &v1::Task {
+        self.decode_with(task, |status| decode(&status.encoded))
+    }
+
+    /// As [`Task::message`], but the statuses have only what the legacy endpoints show.
+    pub(super) fn decode_for_legacy(&mut self, task: &'a Task) -> &v1::Task {
+        self.decode_with(task, |status| {
+            if status.has_details {
+                return decode(&status.encoded);
+            }
+            v1::TaskStatus { state: status.state, timestamp: Some(status.timestamp), ..Default::default() }
+        })
+    }
+
+    fn decode_with(&mut self, task: &'a Task, status: impl Fn(&Status) -> v1::TaskStatus) -> &v1::Task {
+        if *self.definition != *task.definition {
+            self.message = decode(&task.definition);
+            self.definition = &task.definition;
+        }
+        let message = &mut self.message;
+        merge(message, &task.names);
+        message.state = task.state;
+        message.statuses.clear();
+        message.statuses.extend(task.statuses.iter().map(status));
+        message.status_update_state = task.update_state;
+        message.status_update_uuid.clone_from(&task.update_uuid);
+        message
+    }
 }
 
 /// A status in the history of a task.
@@ -62,20 +133,33 @@ pub(super) struct Task {
 struct Status {
     state: i32,
     timestamp: f64,
+    /// Whether the legacy endpoints show more of it than the state and the timestamp.
+    has_details: bool,
     encoded: Box<[u8]>,
 }
 
 impl Status {
     fn new(status: &v1::TaskStatus) -> Self {
-        Self { state: status.state, timestamp: status.timestamp(), encoded: status.encode_to_vec().into() }
+        Self {
+            state: status.state,
+            timestamp: status.timestamp(),
+            has_details: status.labels.is_some()
+                || status.container_status.is_some()
+                || status.healthy.is_some(),
+            encoded: status.encode_to_vec().into(),
+        }
     }
 }
 
 /// Decodes what this module has encoded. That fails only for container ids that are nested more than a hundred times, and
 /// the message then lacks its remaining fields.
+fn merge(message: &mut impl Message, encoded: &[u8]) {
+    drop(message.merge(encoded));
+}
+
 fn decode<M: Message + Default>(encoded: &[u8]) -> M {
     let mut message = M::default();
-    drop(message.merge(encoded));
+    merge(&mut message, encoded);
     message
 }
 
@@ -87,15 +171,26 @@ impl Task {
         agent_id: &AgentId,
         resources: Resources,
     ) -> Self {
-        Self::new(TaskId::new(&info.task_id.value), task_message(framework_id, info), agent_id, resources)
+        Self::new(
+            TaskId::new(&info.task_id.value),
+            &mut task_message(framework_id, info),
+            agent_id,
+            resources,
+        )
     }
 
-    /// The task of a message. It is charged unless it has ended.
-    pub(super) fn new(id: TaskId, mut message: v1::Task, agent_id: &AgentId, resources: Resources) -> Self {
+    /// The task of a message, which is taken apart. The task is charged unless it has ended.
+    pub(super) fn new(id: TaskId, message: &mut v1::Task, agent_id: &AgentId, resources: Resources) -> Self {
+        let names = TaskNames {
+            name: take(&mut message.name),
+            task_id: take(&mut message.task_id),
+            agent_id: take(&mut message.agent_id),
+        };
+        let charged = !is_terminal(message.state());
         Self {
             id,
             agent_id: agent_id.clone(),
-            state: message.state,
+            state: take(&mut message.state),
             update_state: message.status_update_state.take(),
             update_uuid: message.status_update_uuid.take(),
             is_batch: message.discovery.is_none()
@@ -103,9 +198,10 @@ impl Task {
                 && message.labels.as_ref().is_none_or(|labels| labels.labels.is_empty())
                 && resources.ranges("ports").is_empty(),
             resources,
-            charged: !is_terminal(message.state()),
+            charged,
             kill: None,
-            statuses: std::mem::take(&mut message.statuses).iter().map(Status::new).collect(),
+            statuses: take(&mut message.statuses).iter().map(Status::new).collect(),
+            names: names.encode_to_vec().into(),
             definition: message.encode_to_vec().into(),
         }
     }
@@ -122,7 +218,9 @@ impl Task {
 
     /// As [`Task::message`], without the statuses and the update.
     pub(super) fn definition(&self) -> v1::Task {
-        v1::Task { state: self.state, ..decode(&self.definition) }
+        let mut message = v1::Task { state: self.state, ..decode(&self.definition) };
+        merge(&mut message, &self.names);
+        message
     }
 
     /// The newest known state.
@@ -185,11 +283,60 @@ mod tests {
             status_update_uuid: Some(vec![7; 16]),
             ..Default::default()
         };
-        let mut task = Task::new(TaskId::new("t"), message.clone(), &AgentId::new("a"), Resources::new());
+        let mut task =
+            Task::new(TaskId::new("t"), &mut message.clone(), &AgentId::new("a"), Resources::new());
         assert_eq!((task.message(), task.state()), (message.clone(), TaskState::TaskUnknown));
         message.statuses[1] = status(TaskState::TaskRunning, 3.0);
         task.add_status(&v1::TaskStatus { data: Some(vec![1]), ..message.statuses[1].clone() });
         assert_eq!(task.message(), message);
         assert_eq!(task.last_status(Some(TaskState::TaskStarting)).as_ref(), message.statuses.first());
+    }
+
+    #[test]
+    fn a_decoder_shows_nothing_of_the_task_before() {
+        let legacy =
+            |task: &v1::Task| mesita_api::json::shared_elements([task], mesita_api::legacy_json::write_task);
+        let with_status = |status| v1::Task { statuses: vec![status], ..Default::default() };
+        let messages = [
+            v1::Task::default(),
+            v1::Task {
+                name: "web".to_owned(),
+                task_id: v1::TaskId { value: "web.1".to_owned() },
+                agent_id: v1::AgentId { value: "a".to_owned() },
+                state: TaskState::TaskFailed.into(),
+                status_update_state: Some(1),
+                status_update_uuid: Some(vec![7; 16]),
+                ..Default::default()
+            },
+            v1::Task {
+                user: Some("nobody".to_owned()),
+                resources: vec![Default::default()],
+                ..Default::default()
+            },
+            with_status(v1::TaskStatus {
+                timestamp: Some(1.5),
+                message: Some("why".to_owned()),
+                ..Default::default()
+            }),
+            with_status(v1::TaskStatus { healthy: Some(false), ..Default::default() }),
+            with_status(v1::TaskStatus { labels: Some(Default::default()), ..Default::default() }),
+            with_status(v1::TaskStatus { container_status: Some(Default::default()), ..Default::default() }),
+        ];
+        let mut parts = SharedParts::default();
+        let tasks = messages.clone().map(|mut message| {
+            let mut task = Task::new(TaskId::new("t"), &mut message, &AgentId::new("a"), Resources::new());
+            parts.share_with(&mut task);
+            task
+        });
+        assert!(Arc::ptr_eq(&tasks[0].definition, &tasks[1].definition));
+        let mut decoder = TaskDecoder::default();
+        for before in &tasks {
+            for (task, message) in tasks.iter().zip(&messages) {
+                decoder.decode(before);
+                assert_eq!(decoder.decode(task), message);
+                decoder.decode(before);
+                assert_eq!(legacy(decoder.decode_for_legacy(task)), legacy(message));
+            }
+        }
     }
 }

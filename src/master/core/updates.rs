@@ -26,7 +26,7 @@ impl Master {
         let id = FrameworkId::new(&update.framework_id.value);
         let task_id = TaskId::new(&update.status.task_id.value);
         let latest = v1::TaskState::try_from(update.latest_state).unwrap_or(v1::TaskState::TaskUnknown);
-        if self.duplicate_update(link, &agent_id, &update, now, effects) {
+        if self.duplicate_update(link, &agent_id, (id.clone(), task_id.clone()), &update, now, effects) {
             return;
         }
         let Some(framework) = self.frameworks.get_mut(&id) else { return };

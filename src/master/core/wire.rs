@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use mesita_api::agent_protocol::to_agent;
 use mesita_api::resources::{ResourceError, Resources};
-pub(super) use mesita_api::tasks::{is_terminal, state_of};
+pub(super) use mesita_api::tasks::is_terminal;
 use mesita_api::v1::scheduler::{Event, event};
 use mesita_api::{agent_protocol, v1};
 use mesita_base::id::{AgentId, FrameworkId, NodeId, OfferId, TaskId};
 use mesita_base::time::Timestamp;
+
+use super::ReportedTasks;
 
 /// The content of an agent's REGISTER or REREGISTER message.
 #[derive(Clone, Debug, Default)]
@@ -20,7 +22,7 @@ pub(super) struct Registration {
     pub(super) version: String,
     pub(super) capabilities: Vec<v1::agent_info::Capability>,
     pub(super) frameworks: Vec<v1::FrameworkInfo>,
-    pub(super) tasks: Vec<v1::Task>,
+    pub(super) tasks: ReportedTasks,
     pub(super) executors: Vec<v1::ExecutorInfo>,
     /// The resources with the reservations and volumes that operations made. Empty if there are none.
     pub(super) converted_resources: Vec<v1::Resource>,
@@ -58,7 +60,8 @@ impl From<agent_protocol::Register> for Registration {
 }
 
 impl From<agent_protocol::Reregister> for Registration {
-    fn from(register: agent_protocol::Reregister) -> Self {
+    fn from(mut register: agent_protocol::Reregister) -> Self {
+        let tasks = ReportedTasks::take_from(&mut register);
         Self {
             info: Arc::new(register.agent_info),
             address: ip_address(register.address),
@@ -66,7 +69,7 @@ impl From<agent_protocol::Reregister> for Registration {
             version: register.version,
             capabilities: register.capabilities,
             frameworks: register.frameworks,
-            tasks: register.tasks,
+            tasks,
             executors: register.executors,
             converted_resources: register.total_resources,
             operations: register.operations,

@@ -8,7 +8,7 @@
 //! first reader of a new master finds none: all processors then encode them together ([`encode`]).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::FutureExt as _;
@@ -141,9 +141,15 @@ pub(super) fn encode(state: &Snapshot, document: &Document) {
         // Rendering the document encodes them, too.
         return;
     }
+    // Agents take longer than tasks, so equal shares would leave a processor idle.
+    let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
-        for share in parts.chunks(parts.len().div_ceil(threads)) {
-            scope.spawn(move || share.iter().for_each(|encode_part| encode_part()));
+        for _ in 0..threads {
+            scope.spawn(|| {
+                while let Some(encode_part) = parts.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    encode_part();
+                }
+            });
         }
     });
 }

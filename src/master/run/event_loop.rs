@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use mesita_api::agent_protocol::from_agent;
 use mesita_api::discovery::DirectoryChange;
 use mesita_api::v1::{self, master, scheduler};
 use mesita_api::{ApiError, agent_protocol};
@@ -77,8 +78,9 @@ pub(super) enum Request {
 
 /// An event for the master's loop, except requests.
 pub(super) enum LoopEvent {
+    Agent(LinkId, Box<from_agent::Message>),
     /// A registration holds its room in the [`RegistrationQueue`] until the loop has handled it.
-    Agent(LinkId, Box<agent_protocol::FromAgent>, Option<OwnedSemaphorePermit>),
+    AgentReturned(Input, Option<OwnedSemaphorePermit>),
     AgentGone(LinkId),
     SchedulerGone(ConnId),
     Committed(u64, Reply),
@@ -321,14 +323,11 @@ impl MasterLoop {
         // The version can rise within a term, for example with the first command of a new cluster.
         term.core.set_command_version(self.registry.view().version());
         let input = match event {
-            LoopEvent::Agent(link, message, _room) => match message.message {
-                Some(agent_protocol::from_agent::Message::AgentAnswer(answer)) => {
-                    return term.on_answer(link, answer);
-                }
-                Some(message) => Input::Agent { link, message: Box::new(message) },
-                // A message that only later versions know.
-                None => return,
+            LoopEvent::Agent(link, message) => match *message {
+                from_agent::Message::AgentAnswer(answer) => return term.on_answer(link, answer),
+                _ => Input::Agent { link, message },
             },
+            LoopEvent::AgentReturned(input, _room) => input,
             LoopEvent::AgentGone(link) => {
                 term.unlink(link);
                 Input::AgentDisconnected { link }
@@ -474,15 +473,22 @@ fn forward_agent(
     registrations: RegistrationQueue,
 ) {
     tokio::spawn(async move {
-        while let Some(message) = from_agent.recv().await.map(Box::new) {
-            let (message, room) = match registrations.admit(message).await {
-                Ok(admitted) => admitted,
-                Err(error) => {
-                    tracing::warn!(%error, "the registration of an agent cannot be decoded");
-                    break;
+        while let Some(received) = from_agent.recv().await {
+            let event = match received.message {
+                Some(from_agent::Message::Reregister(message)) => {
+                    match registrations.admit(link, Box::new(message)).await {
+                        Ok((input, room)) => LoopEvent::AgentReturned(input, room),
+                        Err(error) => {
+                            tracing::warn!(%error, "the registration of an agent cannot be decoded");
+                            break;
+                        }
+                    }
                 }
+                Some(message) => LoopEvent::Agent(link, Box::new(message)),
+                // A message that only later versions know.
+                None => continue,
             };
-            if events.send(LoopEvent::Agent(link, message, room)).is_err() {
+            if events.send(event).is_err() {
                 return;
             }
         }

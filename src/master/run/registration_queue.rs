@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use mesita_api::agent_protocol::{FromAgent, from_agent};
+use mesita_api::agent_protocol::Reregister;
 use prost::{DecodeError, Message as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::core::{Input, LinkId, ReportedTasks};
 
 /// Maximum size of the registrations in the loop's queue, in tasks. Further ones wait outside of it. After an election all
 /// agents return at once, and commits and calls must not wait behind them. This many take a few milliseconds.
@@ -20,57 +22,53 @@ impl RegistrationQueue {
         Self(Arc::new(Semaphore::new(MAX_WAITING_REGISTRATION_SIZE as usize)))
     }
 
-    /// Returns a message once the loop has room for it, with that room. Only a registration needs any.
+    /// Turns a message into an input of the core once the loop has room for it. Also returns that room.
     pub(super) async fn admit(
         &self,
-        message: Box<FromAgent>,
-    ) -> Result<(Box<FromAgent>, Option<OwnedSemaphorePermit>), DecodeError> {
-        let Some(from_agent::Message::Reregister(agent)) = &message.message else {
-            return Ok((message, None));
-        };
-        let size = u32::try_from(AGENT_SIZE + agent.tasks.len())
-            .unwrap_or(u32::MAX)
-            .min(MAX_WAITING_REGISTRATION_SIZE);
+        link: LinkId,
+        mut message: Box<Reregister>,
+    ) -> Result<(Input, Option<OwnedSemaphorePermit>), DecodeError> {
+        let tasks = ReportedTasks::take_from(&mut message);
+        let size =
+            u32::try_from(AGENT_SIZE + tasks.count()).unwrap_or(u32::MAX).min(MAX_WAITING_REGISTRATION_SIZE);
         if let Ok(room) = Arc::clone(&self.0).try_acquire_many_owned(size) {
-            return Ok((message, Some(room)));
+            return Ok((Input::AgentReturned { link, message, tasks }, Some(room)));
         }
-        // All tasks of the cluster may wait here. Decoded, each takes about twenty times the memory.
+        // All agents and executors of the cluster may wait here. Decoded, each takes about twenty times the memory.
         let encoded = message.encode_to_vec();
         drop(message);
         let room = Arc::clone(&self.0).acquire_many_owned(size).await.ok();
-        Ok((Box::new(FromAgent::decode(&encoded[..])?), room))
+        let message = Box::new(Reregister::decode(&encoded[..])?);
+        Ok((Input::AgentReturned { link, message, tasks }, room))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
-    use mesita_api::agent_protocol::{Pong, Reregister};
     use mesita_api::v1;
 
     use super::*;
 
-    fn registration(tasks: usize) -> Box<FromAgent> {
-        let tasks =
-            (0..tasks).map(|number| v1::Task { name: number.to_string(), ..Default::default() }).collect();
-        let message = Some(from_agent::Message::Reregister(Reregister { tasks, ..Default::default() }));
-        Box::new(FromAgent { message })
+    fn registration(tasks: usize) -> Box<Reregister> {
+        let executors = vec![v1::ExecutorInfo::default()];
+        Box::new(Reregister { tasks: vec![v1::Task::default(); tasks], executors, ..Default::default() })
     }
 
     #[test]
-    fn a_huge_registration_waits_unchanged_and_only_other_messages_overtake_it() {
+    fn a_huge_registration_waits_whole_and_no_other_overtakes_it() {
         let queue = RegistrationQueue::new();
-        let first = queue.admit(registration(1)).now_or_never().expect("there is room");
-        let mut huge = Box::pin(queue.admit(registration(5_000)));
+        let admit = |tasks| queue.admit(LinkId(1), registration(tasks));
+        let first = admit(1).now_or_never().expect("there is room");
+        let mut huge = Box::pin(admit(5_000));
         assert!(huge.as_mut().now_or_never().is_none());
-        assert!(queue.admit(registration(1)).now_or_never().is_none());
-        let pong = FromAgent { message: Some(from_agent::Message::Pong(Pong {})) };
-        assert!(queue.admit(Box::new(pong)).now_or_never().is_some());
+        assert!(admit(1).now_or_never().is_none());
         drop(first);
-        let (message, room) = huge.now_or_never().expect("its turn").expect("decoded");
-        assert!(message == registration(5_000));
-        assert!(queue.admit(registration(1)).now_or_never().is_none());
+        let (input, room) = huge.now_or_never().expect("its turn").expect("decoded");
+        let Input::AgentReturned { message, tasks, .. } = input else { panic!("another input") };
+        assert_eq!((message, tasks.count()), (registration(0), 5_000));
+        assert!(admit(1).now_or_never().is_none());
         drop(room);
-        assert!(queue.admit(registration(1)).now_or_never().is_some());
+        assert!(admit(1).now_or_never().is_some());
     }
 }

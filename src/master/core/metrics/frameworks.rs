@@ -61,10 +61,7 @@ impl FrameworkMetrics {
 /// The methods that change the number of tasks.
 impl Framework {
     pub(in crate::core) fn add_task(&mut self, mut task: Task) {
-        if task.resources != self.last_resources {
-            self.last_resources = task.resources;
-        }
-        task.resources = self.last_resources.clone();
+        self.shared_parts.share_with(&mut task);
         let metrics = Arc::make_mut(&mut self.metrics);
         metrics.tasks.add(task.state, 1);
         if let Some(replaced) = self.tasks.insert(task.id.clone(), task) {

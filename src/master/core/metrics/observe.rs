@@ -21,6 +21,7 @@ impl Master {
                 self.count_message(if is_known { "reregister_framework" } else { "register_framework" });
             }
             Input::Disconnected { conn } => drop(self.monitoring.metrics.streams.remove(conn)),
+            Input::AgentReturned { .. } => self.count_message("reregister_slave"),
             Input::Agent { link, message } => self.count_agent_message(*link, message),
             _ => {}
         }
@@ -37,7 +38,7 @@ impl Master {
 
     fn count_agent_message(&mut self, link: LinkId, message: &from_agent::Message) {
         let is_registered = self.connections.agent_of(link).is_some();
-        let knows = |id: &v1::FrameworkId| self.frameworks.contains(&FrameworkId::new(&id.value));
+        let knows = |id: &v1::FrameworkId| self.frameworks.active().contains_key(id.value.as_str());
         let (name, checked) = match message {
             from_agent::Message::Register(_) => ("register_slave", None),
             from_agent::Message::Reregister(_) => ("reregister_slave", None),

@@ -42,7 +42,7 @@ pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<
         consumed,
         executor: executor.and_then(executor_check::CheckedExecutor::into_new),
         tasks: vec![launched],
-        message: to_agent::Message::RunTask(run),
+        message: Box::new(to_agent::Message::RunTask(run)),
     })
 }
 

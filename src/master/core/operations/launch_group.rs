@@ -37,7 +37,7 @@ pub(super) fn validate(context: &Context<'_>, group: LaunchGroup) -> Result<Laun
         consumed,
         executor: checked.into_new(),
         tasks,
-        message: to_agent::Message::RunTaskGroup(run),
+        message: Box::new(to_agent::Message::RunTaskGroup(run)),
     })
 }
 

@@ -37,6 +37,7 @@ use mesita_api::v1::offer::operation::{LaunchGroup, Type as OperationType};
 use mesita_api::v1::task_status::Reason;
 use mesita_base::id::{AgentId, FrameworkId, Role};
 use mesita_base::time::Now;
+pub(super) use task_check::LastChecked;
 pub(super) use unfinished::Operations;
 
 use self::launch_error::LaunchError;
@@ -58,6 +59,7 @@ pub(super) struct OfferedResources {
     pub(super) remaining: Resources,
     /// Resized volumes and the disk space around them. Later operations of the ACCEPT cannot use them, as in Mesos.
     pub(super) withheld: Resources,
+    pub(super) last_checked: LastChecked,
 }
 
 /// The state against which an operation is checked.
@@ -76,7 +78,7 @@ struct Launch {
     executor: Option<Executor>,
     tasks: Vec<Task>,
     /// Makes the agent start them.
-    message: to_agent::Message,
+    message: Box<to_agent::Message>,
 }
 
 impl Master {
@@ -204,7 +206,7 @@ impl Master {
         }
         // A disconnected agent never gets this message. When it returns, the master asks it for the missing tasks, and
         // the agent reports that it does not know them.
-        effects.extend(agent.link.map(|link| Effect::to_agent(link, launch.message)));
+        effects.extend(agent.link.map(|link| Effect::SendToAgent { link, message: launch.message }));
         Ok(())
     }
 

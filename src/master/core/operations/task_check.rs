@@ -1,9 +1,11 @@
 //! Validation of tasks (Mesos scheduler API, LAUNCH and LAUNCH_GROUP). The first broken rule determines the error,
 //! whose message names the offending field.
 
+use std::cell::RefCell;
+
 use mesita_api::resources::Resources;
 use mesita_api::v1;
-use mesita_base::id::{Role, TaskId};
+use mesita_base::id::Role;
 
 use super::launch_error::{CheckError, FieldError, LaunchError, TaskError, VariableError};
 use super::{Context, secret_check};
@@ -13,6 +15,22 @@ use crate::core::framework_check;
 const MAX_RESOURCES: usize = 1_000;
 /// Maximum number of ranges and set items in all of these resources together.
 const MAX_PARTS: usize = 10_000;
+
+/// The last valid resources of a task in an ACCEPT, as sent and as parsed. Its tasks often have the same.
+#[derive(Default)]
+pub(in crate::core) struct LastChecked(RefCell<(Vec<v1::Resource>, Resources)>);
+
+impl LastChecked {
+    /// As [`resources`]. The role must be the same in each call.
+    fn check(&self, messages: &[v1::Resource], role: &Role) -> Result<Resources, FieldError> {
+        let (sent, parsed) = &mut *self.0.borrow_mut();
+        if sent != messages {
+            *parsed = resources("Task", messages, role)?;
+            messages.clone_into(sent);
+        }
+        Ok(parsed.clone())
+    }
+}
 
 /// Allocates resources to the role of the offers, unless the scheduler has named a role.
 pub(super) fn allocate(resources: &mut [v1::Resource], role: &Role) {
@@ -27,8 +45,8 @@ pub(super) fn allocate(resources: &mut [v1::Resource], role: &Role) {
 pub(super) fn check(context: &Context<'_>, task: &v1::TaskInfo) -> Result<Resources, TaskError> {
     let task_id = task.task_id.value.as_str();
     framework_check::check_id(task_id).map_err(|problem| TaskError::InvalidId { problem })?;
-    let (framework, key) = (context.framework, TaskId::new(task_id));
-    if framework.tasks.contains_key(&key) || framework.unreachable.contains_key(&key) {
+    let framework = context.framework;
+    if framework.tasks.contains_key(task_id) || framework.unreachable.contains_key(task_id) {
         return Err(TaskError::DuplicateId { task_id: task_id.to_owned() });
     }
     let offered = context.offered;
@@ -45,7 +63,7 @@ pub(super) fn check(context: &Context<'_>, task: &v1::TaskInfo) -> Result<Resour
     if task.resources.is_empty() {
         return Err(TaskError::NoResources);
     }
-    let resources = resources("Task", &task.resources, &offered.role)?;
+    let resources = offered.last_checked.check(&task.resources, &offered.role)?;
     environment(task.command.as_ref().and_then(|command| command.environment.as_ref()), true)?;
     task.container.as_ref().map_or(Ok(()), container)?;
     secret_check::check(context, task)?;

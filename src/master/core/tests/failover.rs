@@ -115,3 +115,30 @@ fn a_duplicate_task_does_not_replace_the_current_one() {
         assert_eq!(status.agent_id.map(|id| id.value).as_deref(), Some(second.id.as_str()));
     }
 }
+
+#[test]
+fn each_framework_is_charged_for_its_own_tasks_of_a_mixed_report() {
+    let mut env = TestEnv::new();
+    let info = framework_info(&[]);
+    let mut agent = env.agent("a", "cpus:100;mem:64");
+    env.fail_over();
+    let [one, other, unknown] = ["one", "other", "unknown"].map(mesita_base::id::FrameworkId::new);
+    let tasks = [
+        (&one, "a", "cpus:1", State::TaskRunning),
+        (&one, "b", "cpus:1", State::TaskRunning),
+        (&other, "a", "cpus:1", State::TaskRunning),
+        (&unknown, "a", "cpus:4", State::TaskRunning),
+        (&one, "twice", "cpus:8", State::TaskRunning),
+        (&one, "twice", "cpus:8", State::TaskFailed),
+        (&other, "ended", "cpus:16", State::TaskFinished),
+        (&other, "b", "cpus:32", State::TaskStaging),
+    ];
+    let tasks =
+        tasks.map(|(id, name, size, state)| task_message(id, &task_info(name, &agent.id, size), state));
+    env.come_back(&mut agent, &[with_id(&info, &one), with_id(&info, &other)], &tasks);
+    let usage = env.master.snapshot().usage();
+    assert_eq!(
+        [one, other, unknown].map(|id| usage.of_framework(&id).used.milli("cpus")),
+        [2_000, 33_000, 0]
+    );
+}

@@ -261,3 +261,27 @@ fn agents_of_earlier_versions_get_no_secrets() {
     let status = env.master_update(scheduler.conn, "t", State::TaskError, Reason::TaskInvalid);
     assert!(status.message.is_some_and(|message| message.contains("upgrade")));
 }
+
+#[test]
+fn each_task_of_an_accept_is_checked_with_its_own_resources() {
+    let mut env = TestEnv::new();
+    let agent = env.agent("a", "cpus:4;mem:64");
+    let scheduler = env.subscribe(&framework_info(&[]));
+    let offer = env.offer(scheduler.conn);
+    let tasks = [
+        ("a", "cpus:1", true),
+        ("b", "gpus:0.5", false),
+        ("c", "gpus:0.5", false),
+        ("d", "cpus:1", true),
+        ("e", "cpus:2", true),
+        ("f", "cpus:2", false),
+    ];
+    env.accept(&scheduler, &[offer.id], &tasks.map(|(name, size, _)| task_info(name, &agent.id, size)));
+    for (name, _, is_launched) in tasks {
+        if is_launched {
+            env.run_task(agent.link, name);
+        } else {
+            env.update(scheduler.conn, name, State::TaskError);
+        }
+    }
+}
