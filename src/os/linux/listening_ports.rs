@@ -4,9 +4,11 @@
 //! have all sockets of the machine, so reading them takes much longer; they serve only users who may not enter the namespace.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::FileExt as _;
 
 use mesita_base::netlink::{DUMP, SOCKETS, message, messages};
 use mesita_base::port::{Port, Protocol};
@@ -29,6 +31,8 @@ const LISTENS: u32 = 1 << 10;
 const UNCONNECTED: u32 = 1 << 7;
 /// UDP sockets of clients have ports from this one on (`ip_local_port_range`), and look like those of servers.
 const CLIENT_PORTS_BEGIN: u16 = 32_768;
+/// Room for the few lines of `/proc/net/sockstat`.
+const STATISTICS_BYTES: usize = 512;
 /// Maximum size of a part of an answer.
 const ANSWER_BYTES: usize = 32 * 1024;
 
@@ -37,6 +41,8 @@ const ANSWER_BYTES: usize = 32 * 1024;
 pub struct ListeningPorts {
     pid: u32,
     netlink: Option<OwnedFd>,
+    /// `sockstat` and `sockstat6` of the namespace.
+    statistics: Vec<File>,
 }
 
 impl ListeningPorts {
@@ -50,14 +56,19 @@ impl ListeningPorts {
             let protocol = SockProtocol::NetlinkSockDiag;
             Ok(socket(AddressFamily::Netlink, SockType::Datagram, flags, protocol)?)
         };
+        // A kernel without IPv6 lacks the second file.
+        let files = ["sockstat", "sockstat6"].map(|name| File::open(format!("/proc/{pid}/net/{name}")));
+        let statistics = files.into_iter().flatten().collect();
         match Namespace::of_process(pid).and_then(|namespace| namespace.run(open)) {
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Self { pid, netlink: None }),
-            opened => Ok(Self { pid, netlink: Some(opened?) }),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Ok(Self { pid, netlink: None, statistics })
+            }
+            opened => Ok(Self { pid, netlink: Some(opened?), statistics }),
         }
     }
 
     /// The ports that others can reach at an IPv4 address of the namespace, without UDP ports that may belong to clients.
-    /// Blocks for microseconds.
+    /// Blocks while the kernel goes through its tables for all namespaces.
     ///
     /// # Errors
     /// The kernel does not report its sockets.
@@ -80,6 +91,19 @@ impl ListeningPorts {
             }
         }
         Ok(ports)
+    }
+
+    /// The numbers of the namespace's sockets that listen or are connected, by protocol. They are much cheaper to read than
+    /// the ports, and a new port changes them. `None` if the kernel does not tell.
+    #[must_use]
+    pub fn socket_counts(&self) -> Option<Vec<u32>> {
+        let mut counts = Vec::new();
+        let mut buffer = [0; STATISTICS_BYTES];
+        for file in &self.statistics {
+            let length = file.read_at(&mut buffer, 0).ok()?;
+            counts.extend(counts_in_use(std::str::from_utf8(&buffer[..length]).ok()?));
+        }
+        if counts.is_empty() { None } else { Some(counts) }
     }
 
     fn read_sockets(
@@ -112,6 +136,12 @@ impl ListeningPorts {
             }
         }
     }
+}
+
+/// Reads lines such as `TCP: inuse 4 orphan 0 tw 7 alloc 90`. Their other numbers are of the whole machine, or of no interest.
+fn counts_in_use(statistics: &str) -> impl Iterator<Item = u32> {
+    let lines = statistics.lines().filter(|line| line.starts_with("TCP") || line.starts_with("UDP"));
+    lines.filter_map(|line| line.split(' ').nth(2)?.parse().ok())
 }
 
 fn may_be_of_client(port: Port) -> bool {
@@ -199,10 +229,24 @@ mod tests {
     fn a_user_without_root_finds_the_tcp_ports_that_others_can_reach() {
         let listeners =
             ["0.0.0.0:0", "127.0.0.1:0"].map(|address| std::net::TcpListener::bind(address).expect("bound"));
-        let found = ListeningPorts { pid: std::process::id(), netlink: None }.read().expect("read");
+        let found = ListeningPorts { pid: std::process::id(), netlink: None, statistics: Vec::new() }
+            .read()
+            .expect("read");
         assert_eq!(
             listeners.map(|one| found.contains(&Port::tcp(one.local_addr().expect("bound").port()))),
             [true, false]
         );
+    }
+
+    #[test]
+    fn only_the_sockets_of_the_namespace_are_counted() {
+        let text = "sockets: used 12\nTCP: inuse 4 orphan 0 tw 7 alloc 90 mem 3\nUDP: inuse 1 mem 2\nRAW: inuse 0\nTCP6: inuse 2\n";
+        assert_eq!(Vec::from_iter(counts_in_use(text)), [4, 1, 2]);
+        let _listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let ports = ListeningPorts::of_process(std::process::id()).expect("its own namespace");
+        for _ in 0..2 {
+            assert!(ports.socket_counts().expect("the kernel tells")[0] > 0);
+        }
+        assert_eq!(ListeningPorts { statistics: Vec::new(), ..ports }.socket_counts(), None);
     }
 }

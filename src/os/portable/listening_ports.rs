@@ -28,4 +28,10 @@ impl ListeningPorts {
     pub fn read(&self) -> io::Result<BTreeSet<Port>> {
         match self.0 {}
     }
+
+    /// The numbers of the namespace's sockets.
+    #[must_use]
+    pub fn socket_counts(&self) -> Option<Vec<u32>> {
+        match self.0 {}
+    }
 }

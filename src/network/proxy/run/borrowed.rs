@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::interfaces::AddressLender;
+use tokio::io::Interest;
 use tokio::net::TcpSocket;
 use tokio::sync::Mutex;
 
 use super::sockets::blocking;
 
-/// How long the container may take to answer, and the interval between checks that it still does.
+/// How long the container may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections that may wait for `accept`.
 const BACKLOG: u32 = 1_024;
 
@@ -50,19 +50,29 @@ impl BorrowedAddress {
         if new_socket(Arc::clone(&holder)).await.is_err() {
             *holder = Arc::new(self.lender.lend(&self.bridge, self.address).await?);
         }
-        let (holder, socket) =
-            (Arc::clone(&holder), std::net::TcpStream::from(new_socket(Arc::clone(&holder)).await?));
+        let socket = std::net::TcpStream::from(new_socket(Arc::clone(&holder)).await?);
         socket.set_nonblocking(true)?;
         let socket = TcpSocket::from_std_stream(socket);
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
-        let end = async move {
-            while new_socket(Arc::clone(&holder)).await.is_ok() {
-                tokio::time::sleep(CHECK_INTERVAL).await;
-            }
-        };
-        Ok((socket.listen(BACKLOG)?, end))
+        Ok((socket.listen(BACKLOG)?, end_of(&holder)?))
     }
+}
+
+/// Completes when the container has closed its side. It reads nothing, because [`new_socket`] uses the same connection.
+fn end_of(holder: &UnixStream) -> io::Result<impl Future + use<>> {
+    holder.set_nonblocking(true)?;
+    let watched = tokio::net::UnixStream::from_std(holder.try_clone()?)?;
+    Ok(async move {
+        // This fails only when the runtime ends.
+        while let Ok(ready) = watched.ready(Interest::READABLE).await
+            && !ready.is_read_closed()
+        {
+            // This error makes Tokio wait for the next event.
+            let _ = watched
+                .try_io(Interest::READABLE, || io::Result::<()>::Err(io::ErrorKind::WouldBlock.into()));
+        }
+    })
 }
 
 async fn new_socket(holder: Arc<UnixStream>) -> io::Result<OwnedFd> {
@@ -73,4 +83,25 @@ async fn new_socket(holder: Arc<UnixStream>) -> io::Result<OwnedFd> {
         mesita_os::descriptors::receive(&holder)
     };
     blocking(ask).await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_end_of_the_container_ends_its_listeners() {
+        let (holder, mut container) = UnixStream::pair().expect("a connection");
+        let mut end = Box::pin(end_of(&holder).expect("watched"));
+        container.write_all(b"answer").expect("written");
+        let other = tokio::net::UnixStream::from_std(holder.try_clone().expect("cloned")).expect("watched");
+        other.readable().await.expect("the runtime has seen the answer");
+        assert!(end.as_mut().now_or_never().is_none());
+        drop(container);
+        let both = async { tokio::join!(end, end_of(&holder).expect("watched after the end")) };
+        assert!(tokio::time::timeout(ANSWER_TIMEOUT, both).await.is_ok());
+        assert_eq!(io::read_to_string(holder).expect("read"), "answer");
+    }
 }

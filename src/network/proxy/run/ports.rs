@@ -8,8 +8,13 @@ use mesita_api::discovery::{ListeningPorts, Port, TaskKey};
 use mesita_os::listening_ports;
 use tokio::sync::{Notify, watch};
 
-/// Interval between two looks at the containers. A client waits at most this long after a program has begun to listen.
+/// Interval between two looks at the containers. A client usually waits at most this long after a program has begun to listen.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A new container has its ports read in each of so many looks, which take 30 s.
+const STARTUP_LOOKS: u64 = 120;
+/// Later, they are read if the number of its sockets has changed, and in one of so many looks in any case: a connection may
+/// have ended just when a port was opened.
+const LOOKS_PER_READING: u64 = 20;
 
 /// Watches the containers of this node while someone wants to know their ports.
 #[derive(Debug, Default)]
@@ -26,6 +31,16 @@ struct Container {
     pid: u32,
     /// `None` if this program may not look into the container.
     ports: OnceLock<Option<listening_ports::ListeningPorts>>,
+    last: Mutex<LastReading>,
+}
+
+/// The ports of a container. Reading those of 30 containers in each look would take 2 % of a core.
+#[derive(Debug, Default)]
+struct LastReading {
+    looks: u64,
+    /// From just before the ports were read.
+    socket_counts: Option<Vec<u32>>,
+    ports: Option<BTreeSet<Port>>,
 }
 
 /// A container that is watched until this value is dropped.
@@ -52,7 +67,7 @@ impl PortWatcher {
 
     /// Watches the container of a task.
     pub(super) fn add(self: &Arc<Self>, task: TaskKey, pid: u32) -> WatchedContainer {
-        let container = Arc::new(Container { pid, ports: OnceLock::new() });
+        let container = Arc::new(Container { pid, ports: OnceLock::new(), last: Mutex::default() });
         self.containers().insert(task.clone(), Arc::clone(&container));
         WatchedContainer { watcher: Arc::clone(self), task, container }
     }
@@ -103,7 +118,65 @@ impl Container {
             let pid = self.pid;
             opened.inspect_err(|error| tracing::debug!(%error, pid, "cannot look into a container")).ok()
         };
-        let ports = self.ports.get_or_init(open).as_ref()?.read();
-        ports.inspect_err(|error| tracing::debug!(%error, "a container does not show its ports")).ok()
+        let source = self.ports.get_or_init(open).as_ref()?;
+        let read = || {
+            source
+                .read()
+                .inspect_err(|error| tracing::debug!(%error, "a container does not show its ports"))
+                .ok()
+        };
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).look(source.socket_counts(), read)
+    }
+}
+
+impl LastReading {
+    /// Returns the ports, and calls `read` if they may have changed.
+    fn look(
+        &mut self,
+        socket_counts: Option<Vec<u32>>,
+        read: impl FnOnce() -> Option<BTreeSet<Port>>,
+    ) -> Option<BTreeSet<Port>> {
+        self.looks += 1;
+        let is_due = self.looks <= STARTUP_LOOKS || self.looks.is_multiple_of(LOOKS_PER_READING);
+        let is_unchanged = socket_counts.is_some() && socket_counts == self.socket_counts;
+        if is_due || !is_unchanged || self.ports.is_none() {
+            self.socket_counts = socket_counts;
+            self.ports = read();
+        }
+        self.ports.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a look finds the port of a container with so many sockets.
+    fn finds(last: &mut LastReading, sockets: Option<u32>, port: u16) -> bool {
+        let ports = Some(BTreeSet::from([Port::tcp(port)]));
+        last.look(sockets.map(|count| vec![count]), || ports.clone()) == ports
+    }
+
+    fn after_startup() -> LastReading {
+        let mut last = LastReading::default();
+        for (port, _) in (1..).zip(0..STARTUP_LOOKS) {
+            assert!(finds(&mut last, Some(1), port));
+        }
+        last
+    }
+
+    #[test]
+    fn a_new_port_is_found_at_once_unless_another_socket_hides_it() {
+        assert!(finds(&mut after_startup(), Some(2), 8080));
+        let mut last = after_startup();
+        assert_eq!((1..100).find(|_| finds(&mut last, Some(1), 8080)), Some(LOOKS_PER_READING));
+    }
+
+    #[test]
+    fn what_the_kernel_has_not_told_is_asked_again() {
+        let mut last = after_startup();
+        assert!(finds(&mut last, None, 8080) && finds(&mut last, None, 8081));
+        assert_eq!(last.look(Some(vec![2]), || None), None);
+        assert!(finds(&mut last, Some(2), 8082));
     }
 }
