@@ -328,13 +328,26 @@ impl Group {
 pub struct TaskGroup(Vec<Group>);
 
 impl TaskGroup {
-    /// Files into which a process writes `0` to move into the group.
+    /// Files into which a process with one thread writes `0` to move into the group.
     ///
     /// # Errors
     /// The system refused.
     pub fn entrances(&self) -> io::Result<Vec<File>> {
-        let open = |group: &Group| OpenOptions::new().write(true).open(group.directory.join("cgroup.procs"));
+        let open = |group: &Group| {
+            // To move a whole process, the kernel holds up all forks of the machine. A new process has only one thread, and
+            // version 1 can move that without the lock.
+            let file = match group.version {
+                Version::One => "tasks",
+                Version::Two => "cgroup.procs",
+            };
+            OpenOptions::new().write(true).open(group.directory.join(file))
+        };
         self.0.iter().map(open).collect()
+    }
+
+    /// Removes the group if it is empty, after which the other methods cost nothing. The kernel refuses otherwise.
+    pub fn remove_if_empty(&mut self) {
+        self.0.retain(|group| fs::remove_dir(&group.directory).is_err());
     }
 
     /// All processes in the group.

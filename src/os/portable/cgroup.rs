@@ -70,6 +70,11 @@ impl TaskGroup {
         match self.0 {}
     }
 
+    /// Removes the group if it is empty.
+    pub fn remove_if_empty(&mut self) {
+        match self.0 {}
+    }
+
     /// All processes in the group.
     #[must_use]
     pub fn members(&self) -> BTreeSet<i32> {

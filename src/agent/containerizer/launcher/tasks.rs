@@ -360,6 +360,9 @@ impl Tasks {
     /// Kills the other processes of a task. Returns the end of the task, unless they are slow to end.
     fn on_first_ended(&mut self, pid: i32, status: i32, at: i64, mut task: Task) -> Option<ExitRecord> {
         let out_of_memory = status != 0 && task.group.as_ref().is_some_and(TaskGroup::was_out_of_memory);
+        if let Some(group) = &mut task.group {
+            group.remove_if_empty();
+        }
         let (id, start) = (task.id.clone(), task.start);
         let end = ExitRecord { id, pid, start, status, at, out_of_memory, stopping_boot: None };
         let until = self.clock.now().mono.after(QUICK_END_TIMEOUT);
