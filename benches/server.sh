@@ -69,7 +69,7 @@ make_shop() {
     # The large layer compresses to about half, as programs and libraries do.
     head -c 250000000 /dev/urandom | basenc --base16 --wrap 0 >"$work/shop/libraries"
     printf '%s\n' 'FROM busybox' 'COPY libraries /' 'COPY www /www' 'CMD ["httpd", "-f", "-h", "/www"]' >"$work/shop/Dockerfile"
-    echo 'services: {web: {build: ., image: shop-web, init: true, ports: ["8080:80"]}}' >"$work/shop/compose.yaml"
+    echo 'services: {web: {build: ., image: shop-web, init: true, ports: ["8000:80"]}}' >"$work/shop/compose.yaml"
 }
 
 build_version() {
@@ -81,7 +81,7 @@ build_version() {
 # await_version SERVER VERSION
 await_version() {
     local deadline=$((SECONDS + 120))
-    until [ "$(in_namespace laptop curl --silent --noproxy '*' --max-time 5 "http://${address[$1]}:8080/version")" = "$2" ]; do
+    until [ "$(in_namespace laptop curl --silent --noproxy '*' --max-time 5 "http://${address[$1]}:8000/version")" = "$2" ]; do
         [ "$SECONDS" -lt "$deadline" ] || fail "$1 does not answer with version $2"
         sleep 0.02
     done

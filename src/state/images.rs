@@ -63,7 +63,9 @@ impl Images {
     /// How the masters keep the file with this ID: in layers if an image says so, and otherwise in one piece.
     #[must_use]
     pub fn file_with(&self, whole: ArchiveId) -> ImageFile {
-        self.files().find(|file| file.whole() == whole).unwrap_or_else(|| ImageFile::undivided(whole))
+        self.files()
+            .find(|file| file.whole() == whole && file.is_divided())
+            .unwrap_or_else(|| ImageFile::undivided(whole))
     }
 
     /// The leader has checked each text before it was recorded.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use mesita_agent::containerizer::KeptArchives;
@@ -20,6 +20,7 @@ use mesita_messages::images::{ImageFile, KeptImage};
 use mesita_os::file_ranges::FileRanges;
 
 use super::containers::{Shared, TaskContext};
+use super::lock_table::LockTable;
 use crate::engine::{
     find_image, load_image, older_pins, remove_older_pins, remove_same_content, tag_image, tag_same_content,
 };
@@ -28,6 +29,9 @@ use crate::engine::{
 pub(super) const FILES_DIRECTORY: &str = ".mesita-files";
 /// Interval between two reports about a copy that takes long.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// One lock for each content of an image. Services that are built alike have it under several names, and one load serves all.
+static LOADS: LazyLock<LockTable<String, tokio::sync::Mutex<()>>> = LazyLock::new(LockTable::default);
 
 impl TaskContext<'_> {
     /// Loads an image into the engine that the masters keep. Returns false if they do not keep it.
@@ -126,6 +130,7 @@ pub(super) async fn load_kept_image(
     let Some(KeptImage { name: pinned, file }) = kept_image(name, source.find_image(name).await)? else {
         return Ok(false);
     };
+    let _loading = LOADS.get(pin_of(&pinned).unwrap_or(&pinned).to_owned()).lock_owned().await;
     if !has_content(client, &pinned).await? {
         ImageLoad { client, source, pinned: &pinned, file: &file, report }.run().await?;
         if !has_content(client, &pinned).await? {
@@ -163,7 +168,14 @@ impl ImageLoad<'_> {
                 Err(problem) => tracing::info!(%problem, "the engine needs all layers of the image"),
             }
         }
-        self.load(self.copy_without(&BTreeSet::new()).await?).await
+        let loaded = async { self.load(self.copy_without(&BTreeSet::new()).await?).await }.await;
+        // The containerd store names an image before it unpacks it. The next launch must not take it for a whole one.
+        if loaded.is_err()
+            && let Err(problem) = remove_same_content(self.client, self.pinned).await
+        {
+            tracing::warn!(%problem, image = self.pinned, "a part of an image may stay in the engine");
+        }
+        loaded
     }
 
     /// The layers that the image has in common with its earlier versions in the engine.
@@ -197,12 +209,9 @@ impl ImageLoad<'_> {
 
     async fn load(&self, content: FileRanges) -> Result<(), LaunchFailure> {
         let pinned = self.pinned;
-        let Err(problem) = load_image(self.client, content).await else { return Ok(()) };
-        // The containerd store names an image before it unpacks it. The next launch must not take it for a whole one.
-        if let Err(problem) = remove_same_content(self.client, pinned).await {
-            tracing::warn!(%problem, image = pinned, "a part of an image may stay in the engine");
-        }
-        Err(LaunchFailure::Prepare(format!("Failed to load the image {pinned} into the engine: {problem}")))
+        load_image(self.client, content).await.map_err(|problem| {
+            LaunchFailure::Prepare(format!("Failed to load the image {pinned} into the engine: {problem}"))
+        })
     }
 }
 
