@@ -518,7 +518,8 @@ impl ReleaseDraft<'_> {
             release: Some(NewRelease { project: self.project.to_owned(), release, ends: None, kept_tasks }),
         };
         // The replicas of a service have the same findings.
-        self.warnings.dedup();
+        let mut seen = BTreeSet::new();
+        self.warnings.retain(|warning| seen.insert(warning.clone()));
         let receipt = Receipt {
             release: number,
             deployment_id,

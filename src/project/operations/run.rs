@@ -123,7 +123,10 @@ impl<'a> PreparedRun<'a> {
         let id = id.ok_or_else(|| {
             ClientError::new(format!("the container {} was removed before its start", task.name()))
         })?;
-        let mut session = engine.enter(&id).attach(request).await.map_err(ClientError::of)?;
+        let mut session = match engine.enter(&id).attach(request).await {
+            Ok(session) => session,
+            Err(error) => return self.give_up(Err(ClientError::of(error)), client, interrupt()).await,
+        };
         let mut start = pin!(task.start(client));
         // Until the start, Ctrl-C must reach this program, so the terminal stays as it is.
         let mut is_started = false;
