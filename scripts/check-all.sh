@@ -38,6 +38,7 @@ for feature in compose dns docker tls; do
 done
 check portable-targets micromamba 'scripts/check-portable.sh targets'
 check portable-fallback lsof 'scripts/check-portable.sh fallback'
+check semver cargo-semver-checks 'scripts/checks/check-semver.sh 2a9cc7a4'
 check crates '' scripts/checks/check-crates.sh
 
 # The tests, at greater length and in other settings.
