@@ -146,6 +146,12 @@ fn contains_any(message: &str, phrases: &[&str]) -> bool {
     phrases.iter().any(|phrase| message.contains(phrase))
 }
 
+/// Whether a line of progress says that an image was loaded only in part. The containerd image store has no other way to report a
+/// layer that is missing, or that does not fit on the disk.
+pub(super) fn is_unpack_failure(line: &str) -> bool {
+    line.starts_with("Error unpacking image")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,14 +15,13 @@ use mesita_api::docker::{repository, with_tag};
 use mesita_os::file_ranges::FileRanges;
 use tokio::io::AsyncWriteExt as _;
 
+use super::messages::is_unpack_failure;
 use super::{EngineError, if_applicable};
 
 /// How long the engine may take before it begins to answer. It first writes a whole image to its disk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Bytes of an archive that are read at once.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The containerd image store reports a layer that is missing, or that does not fit on the disk, only in a line of progress.
-const UNPACK_FAILURE: &str = "Error unpacking image";
 
 /// Loads the images in an archive into the engine.
 ///
@@ -34,7 +33,7 @@ pub async fn load_image(client: &bollard::Docker, archive: FileRanges) -> Result
     let mut messages = Box::pin(client.import_image_stream(options, chunks(archive), None));
     while let Some(message) = messages.next().await {
         if let Some(line) = message?.stream
-            && line.starts_with(UNPACK_FAILURE)
+            && is_unpack_failure(&line)
         {
             return Err(EngineError::Request(line.trim().to_owned()));
         }
