@@ -1,7 +1,14 @@
 #!/usr/bin/env bash
 # Runs the benchmarks and prints one table each: floor of the same run, ours, ratio, target.
+# It goes on after one that fails or skips work, and then exits with 1.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+incomplete=()
 for bench in cluster embedding simulator consensus failover forwarding ingress scale services state compose projects volumes; do
-    cargo bench --locked --bench "$bench"
+    cargo bench --locked --bench "$bench" || incomplete+=("$bench")
 done
+MESITA_BIN=${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/release/mesita} benches/server.sh || incomplete+=(server)
+if [ "${#incomplete[@]}" -gt 0 ]; then
+    echo "not measured in full: ${incomplete[*]}" >&2
+    exit 1
+fi
