@@ -12,6 +12,7 @@ use mesita_base::id::NodeId;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_consensus::run::Link;
 use mesita_crypto::secrets::SecretKey;
+use mesita_messages::images::KeptImage;
 use mesita_transport::{
     AgentStream, ArchiveParts, Authority, Credentials, Faults, ForwardReply, ForwardRequest, Hello, Identity,
     Joined, Leader, Membership, PeerHandler, PeerName, PeerRefusal, PeerServer, ReceivedJoinRequest, Role,
@@ -77,7 +78,7 @@ impl PeerHandler for ConsensusOnly {
         closed()
     }
 
-    fn image(&self, _name: &str) -> Option<(String, ArchiveId)> {
+    fn image(&self, _name: &str) -> Option<KeptImage> {
         None
     }
 
