@@ -20,9 +20,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     if linked.status.success() {
         return Ok(());
     }
-    // `cargo check` for another target works without a linker, so this script must do so, too.
+    // `cargo check` for another target works without a linker, so this script must do so, too. A package must be whole.
     let is_cross = env::var("TARGET")? != env::var("HOST")?;
-    if is_cross && compiler()?.args(["--emit=obj", "-o"]).arg(program.with_extension("o")).status()?.success()
+    let is_debug = env::var("PROFILE")? == "debug";
+    if is_cross
+        && is_debug
+        && compiler()?.args(["--emit=obj", "-o"]).arg(program.with_extension("o")).status()?.success()
     {
         println!("cargo::warning=no linker for the target: this build refuses faults between services");
         return Ok(std::fs::write(&program, [])?);

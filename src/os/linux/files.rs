@@ -5,12 +5,11 @@ use std::io;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::fcntl::{
-    AT_FDCWD, FallocateFlags, PosixFadviseAdvice, RenameFlags, fallocate, posix_fadvise, posix_fallocate,
-    renameat2,
-};
+use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise, posix_fallocate};
 use nix::libc;
 use nix::sys::statfs::{PROC_SUPER_MAGIC, TMPFS_MAGIC, fstatfs};
+// glibc has `renameat2` only from version 2.28, and rustix makes the system call itself.
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::users::Account;
 
@@ -19,7 +18,7 @@ use crate::users::Account;
 /// # Errors
 /// One of them does not exist, or the system refused.
 pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from)
+    renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(io::Error::from)
 }
 
 /// Allocates space on the disk for a file of this size.
@@ -72,9 +71,9 @@ pub fn times_follow_mapped_writes(file: &File) -> bool {
 
 /// Renames a file or directory, and replaces nothing.
 pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
-    match renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE) {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
         // Some network file systems do not support it. There an empty directory may be replaced.
-        Err(Errno::EINVAL) => fs::rename(from, to),
+        Err(rustix::io::Errno::INVAL) => fs::rename(from, to),
         renamed => renamed.map_err(io::Error::from),
     }
 }
