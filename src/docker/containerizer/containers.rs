@@ -36,6 +36,7 @@ use super::group_network::{GroupNetworks, JoinedNetworks};
 use super::hooks::{HookState, PreStop};
 use super::image::Pulls;
 use super::kept_runs::KeptRun;
+use super::kept_start::PlaceLocks;
 use super::labels::DataOwner;
 use super::later_services::ServiceContainers;
 use super::logs::{self, Attached, Copier};
@@ -88,6 +89,7 @@ pub(super) struct Shared {
     pub(super) config: DockerConfig,
     pub(super) engine: Engine,
     pub(super) pulls: Pulls,
+    pub(super) place_locks: PlaceLocks,
     pub(super) networks: Networks,
     pub(super) groups: GroupNetworks,
     pub(super) claims: Claims,
@@ -170,6 +172,7 @@ impl DockerContainerizer {
             release_tags: tokio::sync::Mutex::default(),
             engine: Engine::default(),
             pulls: Pulls::default(),
+            place_locks: PlaceLocks::default(),
             events,
             archives,
             clock: SystemClock::new(),

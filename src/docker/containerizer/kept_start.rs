@@ -6,19 +6,23 @@
 //! leaves the container, as Docker Compose does.
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, ContainerUpdateBody, NetworkDisconnectRequest};
-use mesita_agent::core::container::{Exit, LaunchFailure};
+use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec};
+use mesita_api::discovery::ProjectService;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::kept_container::compose_labels::CONFIG_HASH;
 use mesita_api::task_labels::TaskService;
 use mesita_base::time::Timestamp;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::container_plan::ContainerPlan;
 use super::containers::{TaskContext, is_running, started_at};
 use super::ends::end_of;
 use super::kept_runs::{KeptRun, MountLink, finished_at};
+use super::lock_table::LockTable;
 use super::logs::earlier_runs;
 use super::ownership::ProjectContainer;
 use super::replacement::is_set_aside;
@@ -29,6 +33,33 @@ use super::start_permit::StartPermit;
 use super::volumes::user_access;
 use super::{kept_plan, labels, local_ports, logs};
 use crate::engine::{ReadContainers as _, Refusal, explain, is_absent, is_podman};
+
+/// One lock for each number of each service.
+///
+/// A launch holds it from its list of the project's containers until it has recorded its own container. Before that record,
+/// the launch of another version would take the container for a leftover, and remove it.
+#[derive(Default)]
+pub(super) struct PlaceLocks(LockTable<(ProjectService, u32), Mutex<()>>);
+
+impl PlaceLocks {
+    /// Waits for the lock of a task. `None` if the task replaces no container.
+    ///
+    /// # Errors
+    /// The launch was cancelled, or the agent is stopping.
+    pub(super) async fn lock(
+        &self,
+        spec: &LaunchSpec,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<Option<OwnedMutexGuard<()>>, LaunchFailure> {
+        let is_instance = spec.kept().is_some_and(|kept| kept.one_off.is_none());
+        let Some(service) = spec.service.as_ref().filter(|_| is_instance) else { return Ok(None) };
+        let lock = self.0.get((service.own.clone(), service.number));
+        match Arc::clone(&lock).try_lock_owned() {
+            Ok(guard) => Ok(Some(guard)),
+            Err(_) => permit.wait_for(lock.lock_owned()).await.map(Some),
+        }
+    }
+}
 
 /// The start of one task.
 pub(super) struct KeptStart<'a> {
@@ -45,11 +76,12 @@ pub(super) struct KeptStart<'a> {
 
 impl KeptStart<'_> {
     /// Finds or creates the container, and starts it. The inner error is the end of a task that does not start it: the task
-    /// only creates it, or a user has stopped it.
+    /// only creates it, or a user has stopped it. `place_lock` is from [`PlaceLocks`].
     pub(super) async fn run(
         self,
         plan: ContainerPlan,
         links: Vec<MountLink>,
+        place_lock: Option<OwnedMutexGuard<()>>,
         permit: &mut StartPermit<'_>,
     ) -> Result<Result<StartedContainer, Exit>, LaunchFailure> {
         let Self { task: TaskContext { shared, client, spec }, kept, .. } = self;
@@ -79,6 +111,7 @@ impl KeptStart<'_> {
             has_ended: false,
         };
         shared.begin_run(&spec.container_id, run).map_err(LaunchFailure::prepare)?;
+        drop(place_lock);
         if is_new || has_links {
             Box::pin(user_access::grant(client, &id, spec)).await;
         }
@@ -130,6 +163,8 @@ impl KeptStart<'_> {
                 Err(error) => return Err(refused(error)),
             }
         }
+        // A cancelled launch must not replace the container of its successor.
+        permit.check()?;
         Ok((Box::pin(self.replace(plan.clone(), permit)).await?, true))
     }
 

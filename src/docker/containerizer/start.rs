@@ -128,6 +128,7 @@ impl Shared {
         let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
         binds::add(binds, &selinux, &plan.bind_options, &mut plan.host).map_err(LaunchFailure::start)?;
         let task = TaskContext { shared: &self, client, spec: &spec };
+        let place_lock = self.place_locks.lock(&spec, &mut permit).await?;
         let claim = Box::pin(task.claim(binds::data_of(&plan.host))).await;
         let (guard, others) = claim.map_err(LaunchFailure::prepare)?;
         networks.services.extend(guard);
@@ -148,7 +149,7 @@ impl Shared {
             let started = match spec.service.as_ref().zip(spec.kept()).zip(digest) {
                 Some(((service, kept), digest)) => {
                     let start = KeptStart { task, service, kept, others, chosen, digest };
-                    Box::pin(start.run(plan, links, &mut permit)).await?
+                    Box::pin(start.run(plan, links, place_lock, &mut permit)).await?
                 }
                 None => Ok(Box::pin(task.run_container(plan, &chosen, &mut permit)).await?),
             };
