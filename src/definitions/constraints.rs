@@ -62,6 +62,8 @@ pub enum Operator {
     Differs(String),
     /// Any value, but those with the fewest instances are preferred.
     Spread,
+    /// Any agent but this one, whose processor cannot run the image ([`Constraint::of_unfit_agent`]).
+    UnfitForImage(String),
     /// No agent fulfils the constraint. Only a [`DeployPolicy`] or data of earlier versions can hold an invalid one.
     Invalid,
 }
@@ -123,6 +125,25 @@ impl Constraint {
             Some(Self { field, operator: Operator::Spread, text: format!("spread: {text}") })
         });
         constraints.into_iter().chain(most).chain(spread).collect()
+    }
+
+    /// Keeps an app from an agent that cannot run its image. `image` and `node` name their architectures.
+    #[must_use]
+    pub fn of_unfit_agent(agent_id: &str, image: &str, node: &str) -> Self {
+        Self {
+            field: Field::Agent,
+            operator: Operator::UnfitForImage(agent_id.to_owned()),
+            text: format!("on the platform (the image is built for {image}, and the node runs {node})"),
+        }
+    }
+
+    /// What a user can do if no agent fulfils the constraint.
+    #[must_use]
+    pub fn remedy(&self) -> &'static str {
+        match self.operator {
+            Operator::UnfitForImage(_) => "set `platform` to that of the node, and build the image again",
+            _ => "change the constraint",
+        }
     }
 
     /// Parses and checks a constraint. The error says why it is not valid.

@@ -1,11 +1,12 @@
 //! Sends images and files of this machine to the masters of a cluster, which keep them for all machines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Seek as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mesita_api::ApiError;
 use mesita_api::archives::{ArchiveId, pinned_image};
 use mesita_api::docker::with_tag;
 use mesita_api::interfaces::archives::{
@@ -15,15 +16,18 @@ use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer};
 use mesita_api::marathon::Container;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
-use mesita_client::http::HttpClient;
+use mesita_client::http::{HttpClient, Reply};
 use mesita_client::{ClientError, Exit, ProgressDisplay, Result};
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
-use mesita_messages::images::{ArchiveList, MISSING_LAYERS_PATH};
+use mesita_messages::architectures::{PROCESSORS_PATH, Processor, ProcessorList};
+use mesita_messages::images::{ArchiveList, ImageFile, ImageRecord, MISSING_LAYERS_PATH};
 use mesita_os::file_ranges::FileRanges;
 use mesita_transport::{ArchiveDigest, identify_archive};
 use serde::Deserialize;
 use serde_json::json;
+use tokio::sync::OnceCell;
 
+use crate::node_platforms::{check_fits, fitting_architectures};
 use crate::saved_image::SavedImage;
 
 /// Bytes of an archive in one request. Masters take requests of up to 4 MiB.
@@ -41,7 +45,8 @@ pub struct ClusterArchives {
     /// What the masters kept when this client was created.
     pub status: ArchivesStatus,
     /// The images that this client has sent since then, with their archives.
-    sent: Mutex<Vec<(String, String)>>,
+    sent: Mutex<Vec<(String, ImageFile)>>,
+    processors: OnceCell<Option<Vec<Processor>>>,
 }
 
 /// The parts of a deployed app that say from where it has its image and its files.
@@ -84,19 +89,59 @@ impl ClusterArchives {
             return Ok(None);
         }
         let status = read(&checked(reply)?)?;
-        Ok(Some(Self { client, status, sent: Mutex::default() }))
+        Ok(Some(Self { client, status, sent: Mutex::default(), processors: OnceCell::new() }))
     }
 
     /// Asks the leading master to describe an image.
     ///
     /// # Errors
-    /// [`mesita_client::Exit::NotFound`]: it cannot have the image, or runs an earlier version.
+    /// [`mesita_client::Exit::NotFound`]: it cannot have the image, or runs an earlier version. Otherwise, no node can run the image.
     pub(crate) async fn describe(&self, request: &DescribeImageRequest) -> Result<ImageDescription> {
         let reply = self.client.post(IMAGES_PATH, &json!(request)).await?;
         if reply.status() == 405 {
             return Err(ClientError::not_found("it runs an earlier version of mesita; upgrade it"));
         }
-        read(&checked(reply)?)
+        let description = read(&checked(reply)?)?;
+        if let ImageDescription::Present { image } = &description
+            && let Some(architecture) = image["Architecture"].as_str()
+            && let Some(nodes) = self.processors().await?
+        {
+            check_fits(&request.name, &[architecture.to_owned()].into(), nodes)?;
+        }
+        Ok(description)
+    }
+
+    /// The processors of the nodes. `None` if a master runs an earlier version, which records no architectures.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn processors(&self) -> Result<Option<&[Processor]>> {
+        Ok(self.processors.get_or_try_init(|| self.ask_for_processors()).await?.as_deref())
+    }
+
+    async fn ask_for_processors(&self) -> Result<Option<Vec<Processor>>> {
+        let reply = until_a_master_leads(|| self.client.get(PROCESSORS_PATH)).await?;
+        // An earlier leader takes the last word of the path for a malformed ID.
+        if [400, 501].contains(&reply.status()) {
+            return Ok(None);
+        }
+        let list: ProcessorList = read(&checked(reply)?)?;
+        Ok(Some(list.processors))
+    }
+
+    /// The architectures of an image of the local engine. Empty if the engine lacks it, or the masters record none.
+    ///
+    /// # Errors
+    /// No node can run the image, or the engine or the cluster does not answer.
+    pub async fn check_architectures(
+        &self,
+        client: &bollard::Docker,
+        image: &str,
+    ) -> Result<BTreeSet<String>> {
+        match self.processors().await? {
+            Some(nodes) => fitting_architectures(client, image, nodes).await,
+            None => Ok(BTreeSet::new()),
+        }
     }
 
     /// The image to which a user gave this name.
@@ -138,7 +183,7 @@ impl ClusterArchives {
     /// exactly this image.
     ///
     /// # Errors
-    /// The engine does not have the image, or the masters cannot take it.
+    /// The engine does not have the image, no node can run it, or the masters cannot take it.
     pub async fn keep_image(
         &self,
         engine: &Engine,
@@ -148,11 +193,13 @@ impl ClusterArchives {
     ) -> Result<String> {
         let client = engine.client().await.map_err(ClientError::new)?;
         let pinned = local_pin(engine, image).await?.ok_or_else(|| no_image(image))?;
+        let architectures = self.check_architectures(client, image).await?;
+        let record = |file: ImageFile| ImageRecord { file, architectures: architectures.clone() };
         // The archive contains only this name, and tasks on this machine need it, too.
         tag_image(client, image, &pinned).await.map_err(ClientError::new)?;
         let kept = archive_with(&pinned, &self.status.images, &self.sent());
-        if let Some(archive) = kept
-            && self.record_image(&pinned, &archive, aliases).await?
+        if let Some(file) = kept
+            && self.record_image(&pinned, &record(file), aliases).await?
         {
             return Ok(pinned);
         }
@@ -166,7 +213,7 @@ impl ClusterArchives {
                 vec![whole]
             });
             self.send_all(image, &saved, &missing, display).await?;
-            if self.record_image(&pinned, &saved.file.to_string(), aliases).await? {
+            if self.record_image(&pinned, &record(saved.file.clone()), aliases).await? {
                 break;
             }
             if attempt == MAX_IMAGE_ATTEMPTS {
@@ -176,7 +223,7 @@ impl ClusterArchives {
             }
         }
         display.set(image, "the cluster keeps the image");
-        self.sent().push((pinned.clone(), saved.file.to_string()));
+        self.sent().push((pinned.clone(), saved.file));
         // They only take space on the disk.
         if let Err(problem) = remove_older_pins(client, &pinned).await {
             tracing::warn!(%problem, "earlier versions of {image} stay in the Docker engine of this machine");
@@ -188,15 +235,7 @@ impl ClusterArchives {
     async fn missing_layers(&self, saved: &SavedImage) -> Result<Option<Vec<ArchiveId>>> {
         let asked =
             json!(ArchiveList { archives: saved.archives.keys().map(ArchiveId::to_string).collect() });
-        let mut reply = self.client.post(MISSING_LAYERS_PATH, &asked).await;
-        for _ in 0..MAX_FAILURES {
-            if reply.as_ref().is_ok_and(|reply| reply.status() != 503) {
-                break;
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-            reply = self.client.post(MISSING_LAYERS_PATH, &asked).await;
-        }
-        let reply = reply?;
+        let reply = until_a_master_leads(|| self.client.post(MISSING_LAYERS_PATH, &asked)).await?;
         // The leader runs an earlier version, or another master does.
         if [405, 501].contains(&reply.status()) {
             return Ok(None);
@@ -230,13 +269,13 @@ impl ClusterArchives {
         Ok(())
     }
 
-    fn sent(&self) -> MutexGuard<'_, Vec<(String, String)>> {
+    fn sent(&self) -> MutexGuard<'_, Vec<(String, ImageFile)>> {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records an image. Returns false if the leading master does not have its archive.
-    async fn record_image(&self, name: &str, archive: &str, aliases: &[String]) -> Result<bool> {
-        let image = json!({ "name": name, "archive": archive, "aliases": aliases });
+    async fn record_image(&self, name: &str, record: &ImageRecord, aliases: &[String]) -> Result<bool> {
+        let image = json!({ "name": name, "archive": record.to_string(), "aliases": aliases });
         let reply = self.client.put(IMAGES_PATH, &image).await?;
         if reply.status() == 409 {
             return Ok(false);
@@ -290,6 +329,19 @@ impl ClusterArchives {
     }
 }
 
+/// Repeats a request while no master answers it.
+async fn until_a_master_leads<F: Future<Output = Result<Reply, ApiError>>>(
+    request: impl Fn() -> F,
+) -> Result<Reply> {
+    for _ in 0..MAX_FAILURES {
+        match request().await {
+            Ok(reply) if reply.status() != 503 => return Ok(reply),
+            Ok(_) | Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+        }
+    }
+    Ok(request().await?)
+}
+
 /// How far an upload has come. Without a terminal each text is another line, so it changes only with each quarter.
 fn sending_text(sent_bytes: u64, total_bytes: u64, has_terminal: bool) -> String {
     let quarter = total_bytes.div_ceil(4).max(PART_BYTES as u64);
@@ -303,10 +355,11 @@ fn sending_text(sent_bytes: u64, total_bytes: u64, has_terminal: bool) -> String
 
 /// The archive with the content of a pinned image, if the masters have it. Services that are built alike have images with
 /// the same content under different names.
-fn archive_with(pinned: &str, kept: &[ImageStatus], sent: &[(String, String)]) -> Option<String> {
-    let kept = kept.iter().map(|image| (&image.name, &image.archive));
-    let mut all = sent.iter().map(|(name, archive)| (name, archive)).chain(kept);
-    all.find(|(name, _)| has_same_content(name, pinned)).map(|(_, archive)| archive.clone())
+fn archive_with(pinned: &str, kept: &[ImageStatus], sent: &[(String, ImageFile)]) -> Option<ImageFile> {
+    if let Some((_, file)) = sent.iter().find(|(name, _)| has_same_content(name, pinned)) {
+        return Some(file.clone());
+    }
+    ImageFile::parse(&kept.iter().find(|image| has_same_content(&image.name, pinned))?.archive)
 }
 
 /// The name under which every machine would have exactly this image of the local engine. `None` if the engine does not have
@@ -382,17 +435,19 @@ mod tests {
     #[test]
     fn an_archive_serves_all_images_with_its_content() {
         let name = |repository: &str, digit: &str| format!("{repository}:mesita-{}", digit.repeat(16));
+        let [first, second] =
+            [1, 2].map(|size_bytes| ImageFile::undivided(ArchiveId { digest: [0; 32], size_bytes }));
         let kept = [ImageStatus {
             name: name("shop-web", "1"),
             aliases: Vec::new(),
-            archive: "first".to_owned(),
+            archive: first.to_string(),
             stored_at: "2026-01-01T00:00:00.000Z".to_owned(),
         }];
-        let sent = [(name("shop-api", "2"), "second".to_owned())];
+        let sent = [(name("shop-api", "2"), second.clone())];
         let archive = |repository: &str, digit: &str| archive_with(&name(repository, digit), &kept, &sent);
-        assert_eq!(archive("shop-web", "1").as_deref(), Some("first"));
-        assert_eq!(archive("shop-worker", "1").as_deref(), Some("first"));
-        assert_eq!(archive("shop-jobs", "2").as_deref(), Some("second"), "sent by the same deployment");
+        assert_eq!(archive("shop-web", "1").as_ref(), Some(&first));
+        assert_eq!(archive("shop-worker", "1").as_ref(), Some(&first));
+        assert_eq!(archive("shop-jobs", "2"), Some(second), "sent by the same deployment");
         assert_eq!(archive("shop-web", "3"), None, "it was built anew");
     }
 }

@@ -31,6 +31,7 @@ mod grants;
 mod inputs;
 mod links;
 mod lookup;
+pub mod node_platforms;
 mod on_cluster;
 mod options;
 mod output;

@@ -14,6 +14,7 @@ use super::builder::{Builder, BuiltBy};
 use super::error::PrepareError;
 use super::event::{Events, ImageEvent};
 use super::facts;
+use super::node_platforms::BUILT_FOR_NODES;
 use super::options::{BuildPurpose, ImageOptions};
 use super::plan::{self, Job, Origin};
 use super::registry::Transfers;
@@ -184,7 +185,9 @@ impl Preparation<'_> {
         let names =
             if self.options.is_compose { job.images.values().cloned().collect() } else { job.names() };
         for name in names {
-            if self.find(job, &name).await?.is_none() {
+            let Some(image) = self.find(job, &name).await? else { return Ok(false) };
+            let labels = image.config.and_then(|config| config.labels).unwrap_or_default();
+            if job.platform.is_none() && labels.contains_key(BUILT_FOR_NODES) {
                 return Ok(false);
             }
         }

@@ -12,12 +12,26 @@ use mesita_api::archives::ArchiveId;
 use mesita_base::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use crate::architectures::Processor;
+
 /// A POST of an [`ArchiveList`] to this path returns those that the leading master lacks.
 pub const MISSING_LAYERS_PATH: &str = "/mesita/v1/archives/layers";
 /// The most layers that are cut out of one image. Further ones stay in its rest. Docker allows about as many.
 pub const MAX_LAYERS: usize = 128;
 /// The size of a header in a tar file. The content of a member is padded to a multiple of it.
 pub const TAR_BLOCK_BYTES: u64 = 512;
+
+/// Precedes the architectures in the text of an [`ImageRecord`].
+const ARCHITECTURES_MARK: &str = " for ";
+
+/// What the registry records of an image. Its text is that of the file, and then such as ` for amd64,arm64`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImageRecord {
+    /// Its file.
+    pub file: ImageFile,
+    /// The [architectures](crate::architectures) of its programs. Empty if a client of an earlier version has sent it.
+    pub architectures: BTreeSet<String>,
+}
 
 /// The tar file of an image, and the archives that it consists of.
 ///
@@ -63,13 +77,40 @@ pub struct ArchiveList {
     pub archives: Vec<String>,
 }
 
-/// Tells clients which layers to send. The leading master implements this interface.
+/// Tells clients which layers to send, and for which processors. The leading master implements this interface.
 pub trait LayersApi: Send + Sync {
     /// Returns those of the archives that this master lacks. Answers `NotImplemented` while another master knows no layers.
     fn missing_layers(
         &self,
         archives: BTreeSet<ArchiveId>,
     ) -> BoxFuture<'_, Result<BTreeSet<ArchiveId>, ApiError>>;
+
+    /// The processors of the nodes that run tasks.
+    ///
+    /// # Errors
+    /// `NotImplemented` while another master cannot read the architectures in an [`ImageRecord`].
+    fn processors(&self) -> Result<Vec<Processor>, ApiError>;
+}
+
+impl ImageRecord {
+    /// Reads the text. `None` if it is no such text.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (file, names) = text.split_once(ARCHITECTURES_MARK).unwrap_or((text, ""));
+        let architectures = names.split_terminator(',').map(str::to_owned).collect();
+        Some(Self { file: ImageFile::parse(file)?, architectures })
+    }
+}
+
+impl fmt::Display for ImageRecord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.file)?;
+        if !self.architectures.is_empty() {
+            let names = Vec::from_iter(self.architectures.iter().map(String::as_str));
+            write!(f, "{ARCHITECTURES_MARK}{}", names.join(","))?;
+        }
+        Ok(())
+    }
 }
 
 impl ImageFile {
@@ -201,6 +242,19 @@ mod tests {
             assert_eq!(file.whole(), archive(5120));
             assert_eq!(file.archives(), sizes.iter().copied().map(archive).collect());
         }
+    }
+
+    #[test]
+    fn a_record_may_name_architectures() {
+        let divided = text(5120, 2072, &[(1000, 512), (2048, 1048)]);
+        for (suffix, count) in [("", 0), (" for arm64", 1), (" for amd64,arm64", 2)] {
+            for file in [&divided, &archive(5120).to_string()] {
+                let record = ImageRecord::parse(&format!("{file}{suffix}")).expect("valid");
+                assert_eq!(record.to_string(), format!("{file}{suffix}"));
+                assert_eq!((record.file.whole(), record.architectures.len()), (archive(5120), count));
+            }
+        }
+        assert_eq!(ImageRecord::parse(" for arm64"), None);
     }
 
     #[test]

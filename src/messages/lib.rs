@@ -9,9 +9,10 @@
 //!
 //! Components in the process of the framework skip the last two steps: they call [`ServiceStatusApi`].
 //!
-//! [`images`] has the messages about the layers of images.
+//! [`images`] has the messages about the layers of images, and [`architectures`] those about the processors of nodes.
 
 pub mod apps;
+pub mod architectures;
 mod definition;
 pub mod deployments;
 mod document;

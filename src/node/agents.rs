@@ -19,6 +19,8 @@ use mesita_api::v1;
 use mesita_base::clock::SystemClock;
 use mesita_base::id::AgentId;
 use mesita_base::spawn::BackgroundJobs;
+use mesita_messages::architectures::{EMULATES_ATTRIBUTE, Processor};
+use mesita_os::emulators::emulated_processors;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
@@ -444,12 +446,15 @@ fn attributes(config: &NodeConfig) -> Vec<v1::Attribute> {
         return attributes;
     }
     let role = if config.masters > 0 { "manager" } else { "worker" };
-    for (name, value) in [
+    let processor = Processor::new(std::env::consts::ARCH, emulated_processors().iter().map(String::as_str));
+    let emulates = processor.emulates_attribute().map(|names| (EMULATES_ATTRIBUTE, names));
+    let properties = [
         (node_attributes::NAME, config.name.clone().unwrap_or_else(mesita_os::host::name)),
         (node_attributes::ROLE, role.to_owned()),
         (node_attributes::OS, std::env::consts::OS.to_owned()),
         (node_attributes::ARCH, std::env::consts::ARCH.to_owned()),
-    ] {
+    ];
+    for (name, value) in properties.into_iter().chain(emulates) {
         attributes.retain(|attribute| attribute.name != name);
         let (kind, text) = (v1::value::Type::Text.into(), Some(v1::value::Text { value }));
         attributes.push(v1::Attribute { name: name.to_owned(), r#type: kind, text, ..Default::default() });

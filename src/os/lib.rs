@@ -12,6 +12,7 @@ pub mod connection_owner;
 pub mod datagrams;
 pub mod descriptors;
 pub mod disk;
+pub mod emulators;
 pub mod ended;
 pub mod file_ranges;
 pub mod files;

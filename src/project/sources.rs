@@ -16,6 +16,7 @@ use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::PullPolicy;
 use mesita_compose::reader::{Loaded, Request, read_document};
 use mesita_images::archives::ClusterArchives;
+use mesita_messages::architectures::Processor;
 
 use super::compose_apps::apps as apps_of_compose;
 use super::generated_files::GeneratedFiles;
@@ -286,7 +287,7 @@ impl Definitions {
             None => None,
         };
         let (Some(archives), Some(target)) = (&archives, target) else {
-            let mut apps = Box::pin(self.apps(None, reporter)).await?;
+            let mut apps = Box::pin(self.apps(None, &[], reporter)).await?;
             if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {
                 volumes.give_to(&mut apps);
             }
@@ -297,7 +298,8 @@ impl Definitions {
         }
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
         let remote = if cluster_search::is_remote(target) { Some(archives) } else { None };
-        let mut apps = Box::pin(self.apps(remote, reporter)).await?;
+        let nodes = archives.processors().await?.unwrap_or_default();
+        let mut apps = Box::pin(self.apps(remote, nodes, reporter)).await?;
         let mut shipment = Shipment::new(archives, target, project.as_ref(), reporter).await?;
         for app in &mut apps {
             Box::pin(shipment.adapt(app)).await?;
@@ -313,10 +315,15 @@ impl Definitions {
     /// # Errors
     /// An image cannot be had, or a service cannot run as an app.
     pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Workload>> {
-        self.apps(None, reporter).await
+        self.apps(None, &[], reporter).await
     }
 
-    async fn apps(self, remote: Option<&ClusterArchives>, reporter: &dyn Reporter) -> Result<Vec<Workload>> {
+    async fn apps(
+        self,
+        remote: Option<&ClusterArchives>,
+        nodes: &[Processor],
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<Workload>> {
         let mut apps = self.marathon;
         for app in &apps {
             for warning in app_files::warnings(&app.spec()?) {
@@ -324,7 +331,7 @@ impl Definitions {
             }
         }
         if let Some(loaded) = self.compose {
-            let services = apps_of_compose(loaded, self.rebuild, remote, reporter).await?;
+            let services = apps_of_compose(loaded, self.rebuild, remote, nodes, reporter).await?;
             apps.extend(services.into_iter().map(Workload::from));
         }
         let mut ids = BTreeSet::new();

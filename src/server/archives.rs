@@ -11,6 +11,7 @@ use axum::routing::{get, post, put};
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
 use mesita_api::interfaces::archives::{ArchivesApi, IMAGES_PATH, KeepImageRequest, PATH};
+use mesita_messages::architectures::{PROCESSORS_PATH, ProcessorList};
 use mesita_messages::images::{ArchiveList, LayersApi, MISSING_LAYERS_PATH};
 use serde::Deserialize;
 
@@ -42,9 +43,17 @@ pub fn archives_router(api: Arc<dyn ArchivesApi>) -> Router {
         .with_state(api)
 }
 
-/// The route at which a client learns which layers of an image it must send.
+/// The routes at which a client learns which layers of an image it must send, and for which processors.
 pub fn layers_router(api: Arc<dyn LayersApi>) -> Router {
-    Router::new().route(MISSING_LAYERS_PATH, post(missing_layers)).layer(from_fn(authorize)).with_state(api)
+    Router::new()
+        .route(MISSING_LAYERS_PATH, post(missing_layers))
+        .route(PROCESSORS_PATH, get(processors))
+        .layer(from_fn(authorize))
+        .with_state(api)
+}
+
+async fn processors(State(api): State<Arc<dyn LayersApi>>) -> Answer {
+    answer(api.processors().map(|processors| ProcessorList { processors }), PATH)
 }
 
 async fn missing_layers(State(api): State<Arc<dyn LayersApi>>, request: Request) -> Answer {

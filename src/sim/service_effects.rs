@@ -103,6 +103,11 @@ impl Process {
                     let input = service::Input::RollbackChecked { project, release, verdict };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
+                Effect::LoadImages(load) => {
+                    let input =
+                        service::Input::ImagesLoaded { load, outcome: service::ImageLoadOutcome::Loaded };
+                    self.work.push_back(Work::Services(Box::new(input)));
+                }
                 Effect::DrainAgent { agent_id } => self.drain(agent_id),
                 Effect::OrderVolumes { round, order } => {
                     out.push(Output::Order { serial: term.serial, round, order })

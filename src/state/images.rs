@@ -10,7 +10,7 @@ use mesita_api::docker::with_tag;
 use mesita_api::service as wire;
 use mesita_base::time::Timestamp;
 use mesita_definitions::AppSpec;
-use mesita_messages::images::{ImageFile, KeptImage};
+use mesita_messages::images::{ImageFile, ImageRecord, KeptImage};
 pub use wire::Image as StoredImage;
 
 use super::replicated::{AppEntry, State};
@@ -57,7 +57,14 @@ impl Images {
     #[must_use]
     pub fn find_kept(&self, name: &str) -> Option<KeptImage> {
         let image = self.find(name)?;
-        Some(KeptImage { name: image.name.clone(), file: ImageFile::parse(&image.archive)? })
+        Some(KeptImage { name: image.name.clone(), file: ImageRecord::parse(&image.archive)?.file })
+    }
+
+    /// The architectures of an image's programs. Empty if they are not known, as for each image of a registry.
+    #[must_use]
+    pub fn architectures(&self, name: &str) -> BTreeSet<String> {
+        let record = self.find(name).and_then(|image| ImageRecord::parse(&image.archive));
+        record.map(|record| record.architectures).unwrap_or_default()
     }
 
     /// How the masters keep the file with this ID: in layers if an image says so, and otherwise in one piece.
@@ -70,7 +77,7 @@ impl Images {
 
     /// The leader has checked each text before it was recorded.
     fn files(&self) -> impl Iterator<Item = ImageFile> {
-        self.iter().filter_map(|image| ImageFile::parse(&image.archive))
+        self.iter().filter_map(|image| Some(ImageRecord::parse(&image.archive)?.file))
     }
 
     /// All images in the order of their pinned names.

@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use mesita_messages::architectures::Processor;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -157,12 +158,16 @@ impl Team {
 
     /// Runs a command on the laptop. Returns what it says, as an error if it fails.
     fn run(&self, arguments: &[&str]) -> Result<String, String> {
+        self.run_with(&self.laptop_engine, arguments)
+    }
+
+    fn run_with(&self, engine: &OtherEngine, arguments: &[&str]) -> Result<String, String> {
         let home = self.folder.path().join("home");
         let token = fs::read_to_string(self.folder.path().join("token")).expect("a token");
         let mut command = program();
         command.args(arguments).current_dir(self.checkout()).env("HOME", &home).env("XDG_STATE_HOME", &home);
         command.env("MESITA_ADDR", &self.address).env("MESITA_TOKEN", token);
-        command.env("DOCKER_HOST", self.laptop_engine.address());
+        command.env("DOCKER_HOST", engine.address());
         let output = output_of(&mut self.machines.all[1].on_machine(&command));
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(said) } else { Err(said) }
@@ -415,4 +420,81 @@ fn a_deploy_sends_only_the_layers_that_the_server_lacks() {
     fs::remove_file(&layer).expect("removed");
     deploy("4");
     assert!(fs::read(&layer).expect("it was sent again") == content);
+}
+
+/// `web` with a volume and a fixed port, so that its old instance ends first.
+fn save_lone_service(team: &Team, version: &str, more: &Value) {
+    let mut web = json!({
+        "build": ".", "command": ["/shop", "web"], "stop_signal": "KILL",
+        "ports": [format!("{PUBLISHED}:80")], "volumes": ["data:/data"],
+    });
+    for (key, value) in more.as_object().expect("keys") {
+        web[key] = value.clone();
+    }
+    web.as_object_mut().expect("keys").retain(|_, value| !value.is_null());
+    let file = json!({ "services": { "web": web }, "volumes": { "data": {} } });
+    fs::write(team.checkout().join("compose.yaml"), file.to_string()).expect("written");
+    fs::write(team.checkout().join("version"), version).expect("written");
+}
+
+#[test]
+fn a_service_that_stops_first_keeps_running_if_its_new_image_does_not_load() {
+    let Some(team) = Team::start() else { return };
+    save_lone_service(&team, "1", &json!({}));
+    team.run(&["deploy", "--build"]).expect("deployed");
+    let stored = archives(&team.node.data).into_iter().map(|name| team.node.data.join("archives").join(name));
+    let layer = stored.max_by_key(|path| fs::metadata(path).expect("a file").len()).expect("a layer");
+    let content = fs::read(&layer).expect("read");
+    fs::write(&layer, vec![1; content.len()]).expect("damaged");
+    // The engine has that layer from the first image. Only a new one with the same archive makes it read the damage.
+    fs::write(team.checkout().join("Dockerfile"), "FROM scratch\nCOPY version /\nCOPY busybox shop /\n")
+        .expect("written");
+    save_lone_service(&team, "2", &json!({}));
+    if std::env::var_os("MESITA_CONTAINERD_STORE").is_none() {
+        team.under_load(&[PUBLISHED], "1", |_| {
+            let said = team.run(&["deploy", "--build"]).expect_err("the layer is damaged");
+            assert!(
+                said.contains("was damaged") && said.contains("deploy again; its old instances"),
+                "{said}"
+            );
+        });
+        team.run(&["deploy"]).expect("it sends the layer again");
+        assert!(fs::read(&layer).expect("it is there") == content);
+    }
+    team.run(&["deploy", "--build"]).expect("deployed");
+    team.wait_for_version(PUBLISHED, "2");
+}
+
+#[test]
+fn an_image_for_another_processor_is_refused_before_anything_stops() {
+    let Some(team) = Team::start() else { return };
+    let emulated = mesita_os::emulators::emulated_processors();
+    let node = Processor::new(std::env::consts::ARCH, emulated.iter().map(String::as_str));
+    let mut candidates = ["arm64", "amd64", "mips64", "ppc64"].into_iter();
+    let foreign = candidates.find(|one| !node.runs(one)).expect("a processor without an emulator");
+    let assert_refused = |arguments: &[&str], phrase: &str| {
+        let said = team.run(arguments).expect_err("no node can run it");
+        assert!(said.contains(&format!("is built for {foreign}, {phrase} {}", node.native)), "{said}");
+        assert!(said.contains(&format!("linux/{}", node.native)), "the remedy is missing: {said}");
+    };
+    save_lone_service(&team, "1", &json!({}));
+    team.run(&["deploy", "--build"]).expect("deployed");
+    let stored = archives(&team.node.data);
+    team.under_load(&[PUBLISHED], "1", |_| {
+        save_lone_service(&team, "2", &json!({ "platform": format!("linux/{foreign}"), "image": "foreign" }));
+        assert_refused(&["deploy", "--build"], "but the nodes run");
+        assert_eq!(archives(&team.node.data), stored, "nothing was sent");
+
+        // The server has the image, as after a pull from a registry that has no other.
+        team.run_with(&team.server_engine, &["compose", "build"]).expect("built");
+        assert_eq!(request_at(&team.laptop_engine.socket(), "DELETE", "/images/foreign", b"").0, 200);
+        save_lone_service(&team, "2", &json!({ "build": null, "image": "foreign" }));
+        assert_refused(&["deploy"], "but the nodes run");
+
+        // No client looks at the image of a Marathon app, so the node refuses it.
+        fs::write(team.folder.path().join("token"), TOKEN).expect("written");
+        let app = json!({ "id": "/other", "args": ["/shop", "web"], "container": { "docker": { "image": "foreign" } } });
+        fs::write(team.checkout().join("app.json"), app.to_string()).expect("written");
+        assert_refused(&["deploy", "app.json"], "but this node runs");
+    });
 }

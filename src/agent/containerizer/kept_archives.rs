@@ -20,6 +20,12 @@ pub trait KeptArchives: Send + Sync {
         on_progress: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<File, ApiError>;
 
+    /// Removes an archive from this node if its content no longer has its digest. Returns whether it has.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    async fn remove_if_damaged(&self, archive: ArchiveId) -> Result<bool, ApiError>;
+
     /// Finds an image by any of its names. `None` if the masters do not keep it.
     ///
     /// # Errors

@@ -168,7 +168,26 @@ impl ImageLoad<'_> {
                 Err(problem) => tracing::info!(%problem, "the engine needs all layers of the image"),
             }
         }
-        let loaded = async { self.load(self.copy_without(&BTreeSet::new()).await?).await }.await;
+        let Err(failure) = self.load_whole().await else { return Ok(()) };
+        // Later versions of the image would have a damaged layer, too. Another master or the next deploy replaces it.
+        let mut has_damage = false;
+        for archive in self.file.archives() {
+            has_damage |= self.source.remove_if_damaged(archive).await.map_err(LaunchFailure::prepare)?;
+        }
+        if !has_damage {
+            return Err(failure);
+        }
+        self.load_whole().await.map_err(|problem| {
+            LaunchFailure::Prepare(format!(
+                "this node's copy of {} was damaged, and the next deploy sends it again ({problem})",
+                self.pinned
+            ))
+        })
+    }
+
+    async fn load_whole(&self) -> Result<(), LaunchFailure> {
+        let content = self.copy_without(&BTreeSet::new()).await?;
+        let loaded = self.load(content).await;
         // The containerd store names an image before it unpacks it. The next launch must not take it for a whole one.
         if loaded.is_err()
             && let Err(problem) = remove_same_content(self.client, self.pinned).await

@@ -41,6 +41,7 @@ use super::labels::DataOwner;
 use super::later_services::ServiceContainers;
 use super::logs::{self, Attached, Copier};
 use super::networks::Networks;
+use super::preloads::Preloads;
 use super::probe::{self, ProbeTarget};
 use super::release_images::NewReleaseTags;
 use super::shared_engine::{ContainerPlace, is_restarting, place_of};
@@ -89,6 +90,7 @@ pub(super) struct Shared {
     pub(super) config: DockerConfig,
     pub(super) engine: Engine,
     pub(super) pulls: Pulls,
+    pub(super) preloads: Preloads,
     pub(super) place_locks: PlaceLocks,
     pub(super) networks: Networks,
     pub(super) groups: GroupNetworks,
@@ -172,6 +174,7 @@ impl DockerContainerizer {
             release_tags: tokio::sync::Mutex::default(),
             engine: Engine::default(),
             pulls: Pulls::default(),
+            preloads: Preloads::default(),
             place_locks: PlaceLocks::default(),
             events,
             archives,

@@ -16,7 +16,7 @@ use mesita_os::beneath;
 
 use super::container_plan::{self, ContainerPlan};
 use super::containers::TaskContext;
-use super::{labels, release_images};
+use super::{labels, node_platform, release_images};
 use crate::engine::{Engine, EngineError, ReadContainers as _, RegistryLogins, find_image_for, pull_for};
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
@@ -43,6 +43,7 @@ impl TaskContext<'_> {
         let is_forced = docker.force_pull_image.unwrap_or(false);
         if !self.has_restored_image().await? {
             self.ensure_image(&docker.image, plan.platform.as_deref(), is_forced).await?;
+            self.check_platform(&docker.image, plan.platform.as_deref()).await?;
         }
         for mount in plan.host.mounts.iter().flatten() {
             if let (Some(MountType::IMAGE), Some(name)) = (mount.typ, &mount.source) {
@@ -50,6 +51,17 @@ impl TaskContext<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Refuses an image for another processor on a node. The engine of a laptop may run in a virtual machine with emulators.
+    async fn check_platform(self, name: &str, platform: Option<&str>) -> Result<(), LaunchFailure> {
+        if self.shared.archives.is_none() {
+            return Ok(());
+        }
+        match node_platform::mismatch(self.client, name, platform).await? {
+            Some(problem) => Err(LaunchFailure::Image(problem)),
+            None => Ok(()),
+        }
     }
 
     /// Whether the task belongs to a rollback whose image the engine has, under whatever name.

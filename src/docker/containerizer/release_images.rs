@@ -196,6 +196,9 @@ impl Shared {
 
     /// See [`Containerizer::keep_inputs`](mesita_agent::containerizer::Containerizer::keep_inputs).
     pub(super) async fn keep_inputs(&self, inputs: &ReleaseInputs) -> Result<MissingInputs, EngineError> {
+        if inputs.project.is_empty() {
+            return self.preload_images(inputs).await;
+        }
         self.keep_only_images(&inputs.project, &inputs.kept_images).await?;
         let client = self.engine.client().await?;
         let mut missing = MissingInputs::default();
@@ -207,6 +210,19 @@ impl Shared {
             if let Some(problem) = problem {
                 missing.by_service.insert(service.clone(), problem);
             }
+        }
+        Ok(missing)
+    }
+
+    async fn preload_images(&self, inputs: &ReleaseInputs) -> Result<MissingInputs, EngineError> {
+        let mut missing = MissingInputs::default();
+        for (key, needed) in &inputs.needed {
+            let problem = match &self.archives {
+                Some(source) => self.preloads.load(&self.engine, source, &needed.image).await?,
+                // Such an agent has no other image than those of its engine.
+                None => None,
+            };
+            missing.by_service.extend(problem.map(|problem| (key.clone(), problem)));
         }
         Ok(missing)
     }

@@ -32,6 +32,14 @@ impl Engine {
         self.client.get_or_try_init(connect).await
     }
 
+    /// The architecture of the engine's own processor, such as `arm64`.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn architecture(&self) -> Result<String, EngineError> {
+        Ok(self.client().await?.version().await?.arch.unwrap_or_default())
+    }
+
     /// Whether the engine has ever answered.
     #[must_use]
     pub fn has_answered(&self) -> bool {

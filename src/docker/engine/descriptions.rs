@@ -101,12 +101,17 @@ async fn pull(client: bollard::Docker, request: DescribeImageRequest) -> Result<
     pull_for(&client, &request.name, request.platform.as_deref(), &logins, |_| {}).await
 }
 
-/// What a service inherits from its image, and the id. The variables of an image may have passwords.
+/// What a service inherits from its image, with its id and its architecture. The variables of an image may have passwords.
 fn inherited_part(image: ImageInspect) -> ImageInspect {
     let ImageConfig { healthcheck, exposed_ports, volumes, stop_signal, .. } =
         image.config.unwrap_or_default();
     let config = ImageConfig { healthcheck, exposed_ports, volumes, stop_signal, ..ImageConfig::default() };
-    ImageInspect { id: image.id, config: Some(config), ..ImageInspect::default() }
+    ImageInspect {
+        id: image.id,
+        architecture: image.architecture,
+        config: Some(config),
+        ..ImageInspect::default()
+    }
 }
 
 #[cfg(test)]

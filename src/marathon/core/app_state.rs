@@ -11,6 +11,7 @@ use mesita_state::Instance;
 use super::absent_dependencies::Absence;
 use super::definitions::AppDefinitions;
 use super::delay::Delay;
+use super::image_loads::ImageLoads;
 use super::in_place::{BlockingInstances, DataLocation};
 use super::instance_status::InstanceStatus;
 use super::matcher::Reject;
@@ -55,6 +56,8 @@ pub(super) struct AppState {
     pub(super) recent_ends: Option<RecentEnds>,
     /// Old instances that must end before the upgrade of the app can continue.
     pub(super) blocking_instances: Option<BlockingInstances>,
+    /// How far the nodes of the old instances are with the new image.
+    pub(super) image_loads: ImageLoads,
     /// Why the last offers did not fit, by host.
     pub(super) rejects: BTreeMap<String, Reject>,
     /// The app launches nothing now, because a dependency has no running instance.

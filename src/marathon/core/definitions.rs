@@ -143,6 +143,11 @@ impl Services {
         });
         let waiting: Vec<String> = waiting.map(|(id, _)| id.clone()).collect();
         waiting.iter().for_each(|id| self.end_delay(id));
+        // A name may now mean an image for another processor.
+        let mut names = new.iter().flat_map(|image| image.aliases.iter().chain([&image.name]));
+        if names.any(|name| old.find(name).is_some() && old.architectures(name) != new.architectures(name)) {
+            self.place_again();
+        }
     }
 
     /// Marks an app that changed in some way, so that the next [`Services::settle`] processes it.
@@ -188,7 +193,8 @@ impl Services {
             let mut parsed = known.into_iter().flat_map(AppDefinitions::versions);
             let parsed = parsed.find(|version| version.version_ns == stored.version_ns).cloned();
             let placed = |read: Version| {
-                let placed = nodes::with_placement(&self.nodes, &read.stored, self.has_one_node);
+                let placed =
+                    nodes::with_placement(&self.nodes, self.state.images(), &read.stored, self.has_one_node);
                 Version { app: Scale::apply(self.records.scale(read.stored.id()), placed), ..read }
             };
             parsed.map_or_else(|| Version::read(stored).map(placed), Ok)

@@ -135,6 +135,7 @@ impl Services {
     /// Ends the launch delay of an app, and lets the app start at once, also on agents that could not get its image.
     pub(super) fn end_delay(&mut self, app_id: &str) {
         self.reset_delay(app_id);
+        self.retry_image_loads(app_id);
         self.mark_dirty(app_id);
         // The framework has declined the offers of those agents.
         self.demand.on_relaxed_requirements();

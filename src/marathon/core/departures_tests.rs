@@ -28,7 +28,7 @@ pub(super) fn service(id: &str, instances: u32, deploy: &Value, more: Value) -> 
     service
 }
 
-fn agent(host: &str, labels: &str) -> KnownAgent {
+pub(super) fn agent(host: &str, labels: &str) -> KnownAgent {
     let attributes = attributes::parse(&format!("{labels};{}:node-{host}", node_attributes::NAME));
     let info = v1::AgentInfo {
         id: Some(v1::AgentId { value: format!("agent-{host}") }),

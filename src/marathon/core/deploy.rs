@@ -148,6 +148,7 @@ impl Services {
         self.release_unneeded(id, effects);
         self.acknowledge_recorded_ends(id, effects);
         self.check_timeouts(id, now, effects);
+        let next_image_load = self.request_image_loads(id, now.mono, effects);
         self.kill_surplus(id, now, effects);
         self.probe(id, now, effects);
         let next_readiness_check = self.check_readiness(id, now, effects);
@@ -177,7 +178,8 @@ impl Services {
         let in_place_kill = self.in_place_kill_deadline(id, now.mono);
         let instance_deadlines = self.instances_of(id).filter_map(|(_, status)| status.deadline());
         let next = instance_deadlines.chain(delayed).chain(next_failure_check).chain(in_place_kill);
-        let next = next.chain(next_readiness_check).chain(head_start_end).chain(pause_end).min();
+        let next = next.chain(next_readiness_check).chain(head_start_end).chain(pause_end);
+        let next = next.chain(next_image_load).min();
         let next = next.map(|at| at.max(now.mono.after(MIN_TIMER_DELAY)));
         self.timers.set(&id.to_owned(), next);
     }
@@ -252,7 +254,8 @@ impl Services {
         }
         victims.extend(held_instances(self, id));
         let stays = stays || self.replica_update_wait(id).is_some();
-        if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
+        let target = self.target_version(id).filter(|target| !target.waits && !stays);
+        if let Some(target) = target.filter(|target| !self.awaits_images(id, target)) {
             let groups = self.group_instances(id, target.replace_before_ns);
             if !groups.has_unconfirmed && self.may_launch(&target.app) {
                 victims.extend(self.instances_to_end_first(id, &target, now.mono));
@@ -263,6 +266,11 @@ impl Services {
         for instance in victims {
             self.kill(&instance, now, effects);
         }
+    }
+
+    /// Whether an upgrade may end an old instance before its successor runs.
+    pub(super) fn ends_old_instance_first(&self, id: &str, target: &TargetVersion) -> bool {
+        self.upgrade_limits(id, target).min_healthy < target.app.instances() || self.blocking(id).is_some()
     }
 
     /// How many instances an upgrade keeps healthy, and how many it lets run.

@@ -212,7 +212,7 @@ impl Services {
         })
     }
 
-    fn blocking(&self, id: &str) -> Option<&BlockingInstances> {
+    pub(super) fn blocking(&self, id: &str) -> Option<&BlockingInstances> {
         self.apps.get(id)?.blocking_instances.as_ref()
     }
 

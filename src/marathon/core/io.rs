@@ -13,6 +13,8 @@ use mesita_api::{ApiError, marathon, v1};
 use mesita_controllers::{InputsVerdict, RollbackInputs};
 use mesita_state::{Command, Deployment, Reply, State};
 
+use super::image_loads::{ImageLoad, ImageLoadOutcome};
+
 /// An event that the core reacts to.
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -84,6 +86,13 @@ pub enum Input {
         release: u64,
         /// What the agents say.
         verdict: InputsVerdict,
+    },
+    /// The result of [`Effect::LoadImages`].
+    ImagesLoaded {
+        /// The request.
+        load: ImageLoad,
+        /// What the node says.
+        outcome: ImageLoadOutcome,
     },
     /// A node has answered [`Effect::OrderVolumes`], or could not be asked.
     OrderAnswered {
@@ -228,6 +237,8 @@ pub enum Effect {
     },
     /// Ask agents whether they have the images and files of a rollback; [`Input::RollbackChecked`] follows.
     CheckRollback(RollbackInputs),
+    /// Have a node load images into its engine; [`Input::ImagesLoaded`] follows.
+    LoadImages(ImageLoad),
     /// Have the master drain an agent from which all instances have moved away (DRAIN_AGENT).
     DrainAgent {
         /// The agent.

@@ -273,6 +273,7 @@ pub(super) fn satisfies(
         Operator::Unlike(pattern) => !pattern.matches(&own),
         Operator::Equals(wanted) => Operator::equals(wanted, &own),
         Operator::Differs(unwanted) => !Operator::equals(unwanted, &own),
+        Operator::UnfitForImage(agent_id) => own != *agent_id,
         Operator::Spread => true,
         Operator::Invalid => false,
     }

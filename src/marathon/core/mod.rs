@@ -46,6 +46,9 @@ mod health_tests;
 mod host_ports;
 #[cfg(test)]
 mod host_ports_tests;
+mod image_loads;
+#[cfg(test)]
+mod image_tests;
 mod in_place;
 #[cfg(test)]
 mod in_place_tests;
@@ -124,6 +127,7 @@ mod volumes_tests;
 
 pub use controllers::{RequestView, after_snapshot_restore};
 pub use health::http_health;
+pub use image_loads::{ImageLoad, ImageLoadOutcome};
 pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeError, ProbeTarget};
 pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};
 pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};

@@ -5,31 +5,62 @@
 
 use std::sync::Arc;
 
+use mesita_api::agent_names::machine_name;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_controllers::{AgentAvailability, KnownAgent, Nodes, Scale};
-use mesita_definitions::{AppSpec, Constraint};
+use mesita_definitions::{AppSpec, Constraint, Operator};
+use mesita_messages::architectures::{Processor, listed};
 use mesita_registry::core::{AgentEntry, Deactivation, Standing, State};
+use mesita_state::Images;
 
 use super::app_state::AppState;
 use super::matcher;
 use super::placement_failure::offer_of;
 use super::state::Services;
 
-/// A constraint of an app's `deploy` section that the agent does not fulfil, whatever runs on it.
+/// A constraint of an app's `deploy` section or of its image that the agent does not fulfil, whatever runs on it.
 pub(super) fn violated_constraint<'a>(agent: &KnownAgent, app: &'a AppSpec) -> Option<&'a Constraint> {
     let offer = offer_of(&agent.info);
     let mut of_policy = app.constraints.iter().skip(app.definition.constraints.len());
     of_policy.find(|constraint| !matcher::satisfies(app, constraint, &offer, &[]))
 }
 
+/// One constraint for each agent whose processor cannot run an image of an app.
+fn platform_constraints(nodes: &Nodes, images: &Images, app: &AppSpec) -> Vec<Constraint> {
+    let mut constraints = Vec::new();
+    let known = app.images().map(|image| images.architectures(image));
+    for architectures in known.filter(|architectures| !architectures.is_empty()) {
+        for agent in nodes.agents() {
+            if let Some(processor) = Processor::of_agent(&agent.info)
+                && !processor.runs_any(&architectures)
+            {
+                constraints.push(Constraint::of_unfit_agent(
+                    agent.id(),
+                    &listed(&architectures),
+                    &processor.native,
+                ));
+            }
+        }
+    }
+    constraints
+}
+
 /// Docker Compose ignores `placement` and `mode`. So do clusters on a developer's machine, whose agents belong to no
-/// named node, and `mesita compose` on a single node.
-pub(super) fn with_placement(nodes: &Nodes, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
+/// named node, and `mesita compose` on a single node. The processors of the nodes count in any case.
+pub(super) fn with_placement(
+    nodes: &Nodes,
+    images: &Images,
+    stored: &Arc<AppSpec>,
+    has_one_node: bool,
+) -> Arc<AppSpec> {
     let acts_as_compose = has_one_node && stored.kept.as_ref().is_some_and(|kept| kept.stops_first);
-    if !stored.deploy.places() || !nodes.have_names() || acts_as_compose {
+    let places = stored.deploy.places() && nodes.have_names() && !acts_as_compose;
+    let of_platform = platform_constraints(nodes, images, stored);
+    if !places && of_platform.is_empty() {
         return Arc::clone(stored);
     }
-    let mut app = stored.placed();
+    let mut app = if places { stored.placed() } else { AppSpec::clone(stored) };
+    app.constraints.extend(of_platform);
     // A one-off task may have the labels of its service.
     app.is_global &= !app.definition.labels.contains_key(ONE_OFF);
     if app.is_global && app.instances() > 0 {
@@ -73,6 +104,23 @@ impl Services {
         );
     }
 
+    /// Names the nodes that an app does not use, because their processors cannot run its image.
+    #[must_use]
+    pub fn platform_note(&self, id: &str) -> Option<String> {
+        let mut excluded = Vec::new();
+        for constraint in &self.app(id)?.constraints {
+            if let Operator::UnfitForImage(agent_id) = &constraint.operator
+                && let Some(agent) = self.nodes.get(agent_id)
+            {
+                excluded.push(format!("{} fails the constraint {constraint}", machine_name(&agent.info)));
+            }
+        }
+        if excluded.is_empty() {
+            return None;
+        }
+        Some(format!("it runs only where its image fits: {}", excluded.join("; ")))
+    }
+
     /// Tells the framework which agents have changed, by their ids. `None` means that the agent is gone or has left.
     pub fn set_agents(&mut self, changes: impl Iterator<Item = (String, Option<KnownAgent>)>) {
         let changes: Vec<_> = changes.collect();
@@ -104,15 +152,20 @@ impl Services {
         }
     }
 
-    /// Follows a change of the agents or of the autoscaler with each app whose `deploy` section depends on them.
+    /// Follows a change of the agents or of the autoscaler with each app whose `deploy` section or image depends on them.
     pub(super) fn place_again(&mut self) {
         let mut changed = Vec::new();
         for (id, app) in &mut self.apps {
             let versions = AppState::definitions_mut(app).into_iter().flat_map(|all| all.versions_mut());
-            for version in versions
-                .filter(|version| version.stored.deploy.places() || version.stored.deploy.autoscale.is_some())
-            {
-                let placed = with_placement(&self.nodes, &version.stored, self.has_one_node);
+            for version in versions {
+                let deploy = &version.stored.deploy;
+                let images = self.state.images();
+                let is_restricted = version.app.is_placed()
+                    || !platform_constraints(&self.nodes, images, &version.stored).is_empty();
+                if !deploy.places() && deploy.autoscale.is_none() && !is_restricted {
+                    continue;
+                }
+                let placed = with_placement(&self.nodes, images, &version.stored, self.has_one_node);
                 version.app = Scale::apply(self.records.scale(id), placed);
                 changed.push(id.clone());
             }

@@ -66,8 +66,11 @@ impl Services {
         let target = self
             .target_version(id)
             .filter(|target| !target.waits && transfer_reasons(self, id).is_empty())?;
-        if let Some(failure) =
-            self.secret_failure(id).or_else(|| self.misplacement(id)).or_else(|| self.quota_failure(id))
+        if let Some(failure) = self
+            .secret_failure(id)
+            .or_else(|| self.image_load_failure(id))
+            .or_else(|| self.misplacement(id))
+            .or_else(|| self.quota_failure(id))
         {
             return Some(failure);
         }
@@ -270,7 +273,7 @@ pub(super) fn refusal(
     if let Some(constraint) = constraints.find(|one| !matcher::satisfies(app, one, &offer, own)) {
         return Some(PlacementFailure {
             reason: format!("{host} does not fulfil the constraint {constraint}"),
-            remedy: "change the constraint".to_owned(),
+            remedy: constraint.remedy().to_owned(),
         });
     }
     port_refusal(app, agent, port_users)

@@ -176,6 +176,7 @@ impl Services {
             Input::RollbackChecked { project, release, verdict } => {
                 self.projects.on_rollback_checked(&project, release, verdict);
             }
+            Input::ImagesLoaded { load, outcome } => self.on_images_loaded(load, outcome, now.mono),
             Input::OrderAnswered { round, state } => self.operations.on_order_answered(round, state, now),
             Input::HandedOver { revision } => self.operations.on_handed_over(&self.state, revision),
             Input::Load(sample) => self.run_controller(

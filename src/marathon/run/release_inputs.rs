@@ -1,4 +1,5 @@
 //! Has the agents of a project keep the images of its restorable releases, and asks them before a rollback what they lack.
+//! Also has them load the images of an update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,12 +10,14 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::Receipt;
-use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
 use mesita_controllers::{InputsVerdict, RestoredService, kept_images, restored_services};
 use mesita_registry::core::{Standing, State};
 use mesita_registry::run::Registry;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+
+use crate::core::{ImageLoad, ImageLoadOutcome};
 
 /// Time in which an agent must answer. It may have to pull an image, and clients give up after 30 s.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,6 +44,23 @@ async fn ask(operator: &dyn OperatorApi, agent_id: &str, inputs: ReleaseInputs) 
     match tokio::time::timeout(ANSWER_TIMEOUT, operator.keep_inputs(agent_id.into(), inputs)).await {
         Ok(answer) => answer,
         Err(_) => Err(ApiError::Unavailable(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))),
+    }
+}
+
+/// Has an agent load images into its engine. A request without a project means that.
+pub(super) async fn load_images(operator: &dyn OperatorApi, load: &ImageLoad) -> ImageLoadOutcome {
+    let needed =
+        |image: &String| (image.clone(), ServiceInputs { image: image.clone(), ..Default::default() });
+    let inputs = ReleaseInputs { needed: load.images.iter().map(needed).collect(), ..Default::default() };
+    match ask(operator, &load.agent_id, inputs).await {
+        Ok(missing) => {
+            missing.by_service.into_values().next().map_or(ImageLoadOutcome::Loaded, ImageLoadOutcome::Failed)
+        }
+        Err(ApiError::NotImplemented(_)) => ImageLoadOutcome::Loaded,
+        Err(problem) => {
+            tracing::info!(%problem, agent = %load.agent_id, app = %load.app_id, "an update still waits for its image");
+            ImageLoadOutcome::Unanswered
+        }
     }
 }
 

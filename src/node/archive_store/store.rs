@@ -144,6 +144,25 @@ impl Store {
         .await
     }
 
+    /// Removes an archive whose content no longer has its digest. Returns whether it has.
+    ///
+    /// # Errors
+    /// The disk refuses.
+    pub(crate) async fn remove_if_damaged(&self, archive: ArchiveId) -> Result<bool, StoreError> {
+        self.run(move |directory| {
+            let Some(mut file) = directory.open(&archive)? else { return Ok(false) };
+            let path = directory.file(&archive);
+            let failed = |source| StoreError::Disk { path: path.clone(), source };
+            if identify(&mut file).map_err(failed)? == Some(archive) {
+                return Ok(false);
+            }
+            tracing::warn!(%archive, "removing an archive that was damaged on the disk");
+            remove(&path).map_err(failed)?;
+            Ok(true)
+        })
+        .await
+    }
+
     /// Reads a file from this offset, for another node. `None` unless all its archives are here.
     ///
     /// # Errors
@@ -382,6 +401,19 @@ mod tests {
             read.extend_from_slice(&part.expect("readable"));
         }
         Some(read)
+    }
+
+    #[tokio::test]
+    async fn only_a_damaged_archive_is_removed_and_then_counts_as_missing() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let store = Store::open(folder.path()).expect("opened");
+        let archive = id(CONTENT);
+        assert!(!store.remove_if_damaged(archive).await.expect("absent"));
+        store.append(archive, 0, part(0..CONTENT.len())).await.expect("written");
+        assert!(!store.remove_if_damaged(archive).await.expect("readable"));
+        fs::write(folder.path().join(archive.to_string()), CONTENT.to_ascii_uppercase()).expect("damaged");
+        assert!(store.remove_if_damaged(archive).await.expect("removed"));
+        assert_eq!(store.missing([archive].into()).await.expect("readable"), [archive].into());
     }
 
     #[tokio::test]

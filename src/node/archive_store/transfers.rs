@@ -174,6 +174,10 @@ impl KeptArchives for Archives {
         opened.ok_or_else(|| ApiError::Unavailable("the archive was removed meanwhile".to_owned()))
     }
 
+    async fn remove_if_damaged(&self, archive: ArchiveId) -> Result<bool, ApiError> {
+        self.store.remove_if_damaged(archive).await.map_err(|error| ApiError::Internal(error.to_string()))
+    }
+
     async fn find_image(&self, name: &str) -> Result<Option<KeptImage>, ApiError> {
         if let Masters::Here(registry) = &self.masters {
             return Ok(registry.view().service().images().find_kept(name));

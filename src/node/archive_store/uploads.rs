@@ -16,7 +16,8 @@ use mesita_base::clock::SystemClock;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::NodeId;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_messages::images::{ImageFile, LayersApi};
+use mesita_messages::architectures::Processor;
+use mesita_messages::images::{ImageRecord, LayersApi};
 use mesita_registry::core::{COMPLETES_SERVICES, Change, SHARES_LAYERS, Standing, State};
 use mesita_registry::run::{RecordError, Registry};
 use mesita_state::{Command, ImageChange, MAX_IMAGES, StoredImage};
@@ -53,6 +54,13 @@ impl LayersApi for ArchiveUploads {
             self.store.missing(archives).await.map_err(refused)
         })
     }
+
+    fn processors(&self) -> Result<Vec<Processor>, ApiError> {
+        let state = self.registry.view();
+        check_knows_layers(&state)?;
+        let agents = state.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
+        Ok(agents.filter_map(|(_, agent)| Processor::of_agent(&agent.info)).collect())
+    }
 }
 
 #[async_trait]
@@ -65,8 +73,8 @@ impl ArchivesApi for ArchiveUploads {
         let images = state.service().images().iter().map(|image| ImageStatus {
             name: image.name.clone(),
             aliases: image.aliases.clone(),
-            archive: ImageFile::parse(&image.archive)
-                .map_or_else(|| image.archive.clone(), |file| file.whole().to_string()),
+            archive: ImageRecord::parse(&image.archive)
+                .map_or_else(|| image.archive.clone(), |record| record.file.whole().to_string()),
             stored_at: Timestamp::from_nanos(image.stored_ns).rfc3339_millis(),
         });
         Ok(ArchivesStatus {
@@ -103,9 +111,9 @@ impl ArchivesApi for ArchiveUploads {
                 "the masters keep {MAX_IMAGES} images already; remove one with `mesita image rm NAME`"
             )));
         }
-        for file in forms_of(&state, &image.archive)? {
-            if self.store.missing(file.archives()).await.map_err(refused)?.is_empty() {
-                image.archive = file.to_string();
+        for record in forms_of(&state, &image.archive)? {
+            if self.store.missing(record.file.archives()).await.map_err(refused)?.is_empty() {
+                image.archive = record.to_string();
                 return self.record(ImageChange::Put(image)).await;
             }
         }
@@ -134,7 +142,7 @@ impl ArchivesApi for ArchiveUploads {
     }
 }
 
-/// A master that knows no layers would neither copy nor keep them.
+/// A master that cannot read the layers or the architectures of an image would neither copy nor keep its archives.
 fn check_knows_layers(state: &State) -> Result<(), ApiError> {
     if state.version() < SHARES_LAYERS {
         let problem = "some master runs an earlier version without layers: send the image in one piece";
@@ -144,13 +152,16 @@ fn check_knows_layers(state: &State) -> Result<(), ApiError> {
 }
 
 /// The ways in which this master may have the file that a client names. The list of images shows only the IDs of whole files.
-fn forms_of(state: &State, named: &str) -> Result<Vec<ImageFile>, ApiError> {
-    let Some(file) = ImageFile::parse(named) else { return Ok(Vec::new()) };
-    if file.is_divided() {
+fn forms_of(state: &State, named: &str) -> Result<Vec<ImageRecord>, ApiError> {
+    let Some(record) = ImageRecord::parse(named) else { return Ok(Vec::new()) };
+    if record.file.is_divided() || !record.architectures.is_empty() {
         check_knows_layers(state)?;
-        return Ok(vec![file]);
     }
-    Ok(vec![state.service().images().file_with(file.whole()), file])
+    if record.file.is_divided() {
+        return Ok(vec![record]);
+    }
+    let file = state.service().images().file_with(record.file.whole());
+    Ok(vec![ImageRecord { file, architectures: record.architectures.clone() }, record])
 }
 
 /// The machines that run tasks, with the host names of their agents.
@@ -225,19 +236,21 @@ mod tests {
         let [whole, rest, layer] =
             [2048, 1536, 512].map(|size_bytes| ArchiveId { digest: [1; 32], size_bytes });
         let archive = format!("{whole} {rest} {layer}@512");
-        let divided = ImageFile::parse(&archive).expect("valid");
+        let divided = ImageRecord::parse(&archive).expect("valid");
         let apply =
             |state: &mut State, change| state.apply(RegistryCommand { time: Timestamp::default(), change });
         let mut state = State::default();
         apply(&mut state, Change::CreateCluster { cluster_id: "c".to_owned(), version: SHARES_LAYERS - 1 });
         assert!(matches!(forms_of(&state, &archive), Err(ApiError::NotImplemented(_))));
+        assert!(matches!(forms_of(&state, &format!("{whole} for arm64")), Err(ApiError::NotImplemented(_))));
         apply(&mut state, Change::RaiseVersion(SHARES_LAYERS));
         assert_eq!(forms_of(&state, &archive).expect("allowed"), std::slice::from_ref(&divided));
         let image = StoredImage { archive, ..StoredImage::default() };
         apply(&mut state, Change::Service(Command::Images(ImageChange::Put(image))));
+        let forms = forms_of(&state, &format!("{whole} for arm64")).expect("allowed");
         assert_eq!(
-            forms_of(&state, &whole.to_string()).expect("allowed"),
-            [divided, ImageFile::undivided(whole)]
+            Vec::from_iter(forms.iter().map(ToString::to_string)),
+            [format!("{divided} for arm64"), format!("{whole} for arm64")]
         );
         assert_eq!(forms_of(&state, "no archive").expect("allowed"), []);
     }

@@ -1,7 +1,7 @@
 //! Turns a compose project into apps that a cluster can run: prepares its images, checks what it needs, and writes the
 //! files that its containers mount.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use mesita_api::docker::OtherContainer;
@@ -9,12 +9,15 @@ use mesita_api::marathon::App;
 use mesita_client::local::folder;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::{self, ImageFacts, RequiredThing, Requirement};
+use mesita_compose::reader::model::Service;
 use mesita_compose::reader::{Loaded, Project, summaries};
 use mesita_docker::engine::{
     Engine, EngineError, PullProgress, RegistryLogins, find_image, has_network, has_volume,
 };
 use mesita_images::archives::ClusterArchives;
-use mesita_images::{ImageEvent, ImageRequest, described_by_cluster, known, prepare};
+use mesita_images::node_platforms::{build_for_nodes, cross_build_remedy};
+use mesita_images::{ImageEvent, ImageRequest, PrepareError, described_by_cluster, known, prepare};
+use mesita_messages::architectures::Processor;
 
 use crate::local::project_state::ProjectState;
 
@@ -22,6 +25,7 @@ pub mod kept_volumes;
 pub mod mounted_files;
 
 /// Returns the apps of a project, after everything that they need is there. `remote` is the cluster if it runs on other machines.
+/// Images are built for the processors of its `nodes`.
 ///
 /// # Errors
 /// An image cannot be had, a service cannot run as an app, or something that a service needs does not exist.
@@ -29,6 +33,7 @@ pub async fn apps(
     loaded: Loaded,
     rebuild: bool,
     remote: Option<&ClusterArchives>,
+    nodes: &[Processor],
     reporter: &dyn Reporter,
 ) -> Result<Vec<App>> {
     let mut compose = loaded.project;
@@ -38,7 +43,7 @@ pub async fn apps(
     for warning in summaries(loaded.warnings.iter().chain(&early.warnings)) {
         reporter.warning(&warning);
     }
-    let mut images = Box::pin(prepare_images(&compose, rebuild, remote, reporter)).await?;
+    let mut images = Box::pin(prepare_images(&compose, rebuild, remote, nodes, reporter)).await?;
     images.extend(images_of_volume_owners(&compose).await);
     let engine = Engine::default();
     // The volumes and networks of this machine say nothing about those of others.
@@ -64,6 +69,7 @@ async fn prepare_images(
     compose: &Project,
     rebuild: bool,
     remote: Option<&ClusterArchives>,
+    nodes: &[Processor],
     reporter: &dyn Reporter,
 ) -> Result<BTreeMap<String, ImageFacts>> {
     let display = reporter.progress();
@@ -85,18 +91,37 @@ async fn prepare_images(
         };
         let mut services = compose.services.clone();
         services.retain(|name, _| !images.contains_key(name));
+        let foreign = choose_platforms(&mut services, nodes).await?;
         let request = ImageRequest {
             project: &compose.name,
             services: &services,
             rebuild,
             logins: RegistryLogins::of_user(),
         };
-        images.extend(prepare(&request, &show).await.map_err(|error| error.for_client(repeats_output))?);
+        let failed = |error: PrepareError| match error {
+            PrepareError::Build { .. } if !foreign.is_empty() => {
+                error.for_client(repeats_output).hint(cross_build_remedy(&foreign))
+            }
+            _ => error.for_client(repeats_output),
+        };
+        images.extend(prepare(&request, &show).await.map_err(failed)?);
         Ok::<_, ClientError>(images)
     };
     let prepared = Box::pin(preparing).await;
     display.into_inner().unwrap_or_else(PoisonError::into_inner).finish();
     prepared
+}
+
+/// Lets services be built for the processor of the nodes. Returns the platforms that are not those of this machine's engine.
+async fn choose_platforms(
+    services: &mut BTreeMap<String, Service>,
+    nodes: &[Processor],
+) -> Result<BTreeSet<String>> {
+    if nodes.is_empty() || services.values().all(|service| service.build.is_none()) {
+        return Ok(BTreeSet::new());
+    }
+    let own = Engine::default().architecture().await.map_err(ClientError::of)?;
+    Ok(build_for_nodes(services, nodes, &own))
 }
 
 /// What the images say of the services that the command has not selected, but whose volumes others mount (`volumes_from`).

@@ -208,6 +208,7 @@ impl<'a> Shipment<'a> {
                 return Ok(Some(kept.name.clone()));
             }
             if self.project.is_none() || self.pulled.contains(&name) || !self.is_only_here(image).await? {
+                self.check_local_image(image).await?;
                 self.pulled.insert(name);
                 return Ok(None);
             }
@@ -220,6 +221,18 @@ impl<'a> Shipment<'a> {
             self.pins.insert(name, pinned.clone());
         }
         Ok(pinned)
+    }
+
+    /// Refuses an image of the only node's own engine that is built for another processor.
+    async fn check_local_image(&self, image: &str) -> Result<()> {
+        // Without an engine, the node reports what it lacks.
+        if self.context.is_on_only_node
+            && self.project.is_some()
+            && let Ok(client) = self.engine.client().await
+        {
+            self.archives.check_architectures(client, image).await?;
+        }
+        Ok(())
     }
 
     /// The deployed apps of the project.

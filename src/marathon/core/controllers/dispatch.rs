@@ -187,6 +187,7 @@ impl Services {
     pub(in crate::core) fn begin_release(&mut self, order: &ReleaseOrder) {
         // The user may have removed the cause of failures without changing a definition.
         for id in order.started.iter() {
+            self.retry_image_loads(id);
             if ReleasesView::is_delayed(self, id) {
                 self.end_delay(id);
             }
@@ -210,6 +211,7 @@ impl Services {
             self.apps.get(id).is_some_and(|app| !app.rejects.is_empty())
                 || self.secret_failure(id).is_some()
                 || self.quota_failure(id).is_some()
+                || self.image_load_failure(id).is_some()
         };
         self.projects.awaited_apps().any(waits)
     }

@@ -182,6 +182,7 @@ impl Model {
                 Effect::CheckReadiness { task_id, .. } => panic!("{task_id} has no readiness check"),
                 Effect::Prune { request, .. } => panic!("there is no project {}", request.project),
                 Effect::CheckRollback(inputs) => panic!("there is no project {}", inputs.project),
+                Effect::LoadImages(load) => panic!("the masters keep no image of {}", load.app_id),
                 Effect::DrainAgent { agent_id } => panic!("no operator drains {agent_id}"),
                 effect @ (Effect::OrderVolumes { .. }
                 | Effect::SetAvailability { .. }

@@ -17,7 +17,7 @@ use mesita_base::time::Clock as _;
 use mesita_registry::core::{Change, DeactivationChange, Standing};
 
 use super::{LoopEvent, ServiceLoop, Term};
-use crate::core::{Input, RollbackInputs};
+use crate::core::{ImageLoad, Input, RollbackInputs};
 use crate::run::{release_inputs, secrets};
 
 /// How long a node may take to tell its load.
@@ -65,6 +65,14 @@ impl ServiceLoop {
             };
             let verdict = release_inputs::until_answered(release_inputs::RETRY_PERIOD, check).await;
             Some(Input::RollbackChecked { project, release, verdict })
+        });
+    }
+
+    pub(super) fn load_images(&self, term: &Term, load: ImageLoad) {
+        let operator = Arc::clone(&self.master.operator);
+        term.await_input(async move {
+            let outcome = release_inputs::load_images(operator.as_ref(), &load).await;
+            Some(Input::ImagesLoaded { load, outcome })
         });
     }
 

@@ -94,7 +94,9 @@ fn one_app(context: RequestContext<'_>, id: &str, embed: Embed) -> Result<Docume
 /// The explanation of an app, with the tasks whose grace periods its change may wait for.
 fn explain_one(id: &str, context: RequestContext<'_>) -> Result<Document, MarathonError> {
     find_service(context, id, true)?;
-    let explanation = explanation(id, context, &cluster_agents(context.registry));
+    let mut explanation = explanation(id, context, &cluster_agents(context.registry));
+    // Clients show the last reason as the one to wait for.
+    explanation.reasons.splice(0..0, context.core.platform_note(id));
     let stopping_tasks = context.core.view().stopping_tasks(id);
     Ok(Document::Explanation(Box::new(DetailedExplanation { explanation, stopping_tasks })))
 }

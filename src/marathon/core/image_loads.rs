@@ -1,0 +1,201 @@
+//! Keeps old instances running until their nodes have loaded the new image.
+//!
+//! An update that ends an old instance first would otherwise be down for as long as the load takes, and for good if it fails.
+//! [`Services::request_image_loads`] asks each node, and `Services::kill_surplus` waits for [`Services::awaits_images`].
+//! This concerns the images that the masters keep. A client has the cluster pull the others before it changes a service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesita_api::archives::pin_of;
+use mesita_base::time::Mono;
+use mesita_definitions::writes_to_host;
+
+use super::deploy::TargetVersion;
+use super::io::Effect;
+use super::nodes::violated_constraint;
+use super::placement_failure::PlacementFailure;
+use super::state::Services;
+
+/// Pause before the framework repeats a request without an answer. The request itself waits much longer.
+const UNANSWERED_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Pause before a node tries a load again that has failed.
+const FAILED_RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// Asks a node to load the images of an app.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImageLoad {
+    /// The app.
+    pub app_id: String,
+    /// The first version with the configuration that needs the images.
+    pub config_ns: i64,
+    /// The agent of the node.
+    pub agent_id: String,
+    /// The pinned names.
+    pub images: BTreeSet<String>,
+}
+
+/// What has become of an [`ImageLoad`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ImageLoadOutcome {
+    /// The engine has the images, or the node runs an earlier version that loads them only for a task.
+    Loaded,
+    /// The load goes on, or the node or its engine does not answer.
+    Unanswered,
+    /// The node cannot load or run an image, for this reason.
+    Failed(String),
+}
+
+/// The loads for one configuration of an app.
+#[derive(Debug, Default)]
+pub(super) struct ImageLoads {
+    config_ns: i64,
+    by_agent: BTreeMap<String, LoadState>,
+}
+
+#[derive(Debug)]
+enum LoadState {
+    Asked,
+    Loaded,
+    /// The framework asks again at this time.
+    Paused {
+        until: Mono,
+        failure: Option<String>,
+    },
+}
+
+impl Services {
+    /// The loads that must be complete before an old instance of an app ends.
+    fn missing_loads(&self, id: &str, target: &TargetVersion) -> Vec<ImageLoad> {
+        let pinned = || target.app.images().filter(|image| pin_of(image).is_some());
+        if target.waits || pinned().next().is_none() {
+            return Vec::new();
+        }
+        let config_ns = target.replace_before_ns;
+        let mut by_agent = BTreeMap::<&str, BTreeSet<String>>::new();
+        for (instance, status) in self.old_instances(id, config_ns).filter(|(_, status)| !status.killing) {
+            let Some(agent) = self.nodes.get(&instance.agent_id).filter(|agent| agent.is_reachable) else {
+                continue;
+            };
+            // The successor of an instance without data starts on a node that fits.
+            if !writes_to_host(&target.app) && violated_constraint(agent, &target.app).is_some() {
+                continue;
+            }
+            let is_new =
+                |image: &&str| status.app.as_ref().is_none_or(|old| old.images().all(|one| one != *image));
+            by_agent.entry(agent.id()).or_default().extend(pinned().filter(is_new).map(str::to_owned));
+        }
+        by_agent.retain(|agent_id, images| {
+            !images.is_empty() && !matches!(self.load_state(id, config_ns, agent_id), Some(LoadState::Loaded))
+        });
+        if by_agent.is_empty() || !self.ends_old_instance_first(id, target) {
+            return Vec::new();
+        }
+        let load = |(agent_id, images): (&str, _)| ImageLoad {
+            app_id: id.to_owned(),
+            config_ns,
+            agent_id: agent_id.to_owned(),
+            images,
+        };
+        by_agent.into_iter().map(load).collect()
+    }
+
+    fn load_state(&self, id: &str, config_ns: i64, agent_id: &str) -> Option<&LoadState> {
+        let loads = &self.apps.get(id)?.image_loads;
+        loads.by_agent.get(agent_id).filter(|_| loads.config_ns == config_ns)
+    }
+
+    /// Whether the old instances of an app must stay, because a node of theirs lacks the new image.
+    pub(super) fn awaits_images(&self, id: &str, target: &TargetVersion) -> bool {
+        !self.missing_loads(id, target).is_empty()
+    }
+
+    /// Asks the nodes whose turn it is. Returns when the next one's turn comes.
+    pub(super) fn request_image_loads(
+        &mut self,
+        id: &str,
+        now: Mono,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Mono> {
+        let target = self.target_version(id)?;
+        let missing = self.missing_loads(id, &target);
+        let loads = &mut self.apps.get_mut(id)?.image_loads;
+        let mut pause_ends = Vec::new();
+        for load in missing {
+            if loads.config_ns != load.config_ns {
+                *loads = ImageLoads { config_ns: load.config_ns, by_agent: BTreeMap::new() };
+            }
+            match loads.by_agent.get(&load.agent_id) {
+                Some(LoadState::Asked | LoadState::Loaded) => {}
+                Some(LoadState::Paused { until, .. }) if *until > now => pause_ends.push(*until),
+                Some(LoadState::Paused { .. }) | None => {
+                    loads.by_agent.insert(load.agent_id.clone(), LoadState::Asked);
+                    effects.push(Effect::LoadImages(load));
+                }
+            }
+        }
+        pause_ends.into_iter().min()
+    }
+
+    pub(super) fn on_images_loaded(&mut self, load: ImageLoad, outcome: ImageLoadOutcome, now: Mono) {
+        let loads = self.apps.get_mut(&load.app_id).map(|app| &mut app.image_loads);
+        let Some(loads) = loads.filter(|loads| loads.config_ns == load.config_ns) else { return };
+        let state = match outcome {
+            ImageLoadOutcome::Loaded => LoadState::Loaded,
+            ImageLoadOutcome::Unanswered => {
+                LoadState::Paused { until: now.after(UNANSWERED_RETRY_DELAY), failure: None }
+            }
+            ImageLoadOutcome::Failed(problem) => {
+                LoadState::Paused { until: now.after(FAILED_RETRY_DELAY), failure: Some(problem) }
+            }
+        };
+        loads.by_agent.insert(load.agent_id, state);
+        self.mark_dirty(&load.app_id);
+    }
+
+    /// Lets nodes repeat their failed loads at once, because the user may have removed the cause.
+    pub(super) fn retry_image_loads(&mut self, id: &str) {
+        let Some(app) = self.apps.get_mut(id) else { return };
+        let before = app.image_loads.by_agent.len();
+        app.image_loads.by_agent.retain(|_, state| !matches!(state, LoadState::Paused { .. }));
+        if app.image_loads.by_agent.len() < before {
+            self.mark_dirty(id);
+        }
+    }
+
+    /// The nodes for which an app waits, by name, each with the failure of its load.
+    fn awaited_nodes(&self, id: &str) -> Vec<(&str, Option<&String>)> {
+        let loads = self.target_version(id).map(|target| self.missing_loads(id, &target));
+        let mut nodes = Vec::new();
+        for load in loads.into_iter().flatten() {
+            let Some(agent) = self.nodes.get(&load.agent_id) else { continue };
+            let failure = match self.load_state(id, load.config_ns, &load.agent_id) {
+                Some(LoadState::Paused { failure, .. }) => failure.as_ref(),
+                Some(LoadState::Asked | LoadState::Loaded) | None => None,
+            };
+            nodes.push((self.nodes.name_of(agent.id(), &agent.info.hostname), failure));
+        }
+        nodes
+    }
+
+    /// Says for which nodes the update of an app waits.
+    pub(super) fn image_load_reasons(&self, id: &str) -> Vec<String> {
+        let reason = |(node, failure): (&str, Option<&String>)| match failure {
+            None => format!("its old instances keep running while {node} loads the new image"),
+            Some(problem) => {
+                format!("its old instances keep running, because {node} cannot use the new image: {problem}")
+            }
+        };
+        self.awaited_nodes(id).into_iter().map(reason).collect()
+    }
+
+    /// Set if the update of an app cannot go on, because a node cannot load or run the new image.
+    pub(super) fn image_load_failure(&self, id: &str) -> Option<PlacementFailure> {
+        let (node, problem) =
+            self.awaited_nodes(id).into_iter().find_map(|(node, failure)| Some((node, failure?)))?;
+        Some(PlacementFailure {
+            reason: format!("{node} cannot use its new image ({problem})"),
+            remedy: "solve that, and deploy again; its old instances keep running".to_owned(),
+        })
+    }
+}
