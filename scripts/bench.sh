@@ -5,9 +5,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 incomplete=()
 for bench in cluster embedding simulator consensus failover forwarding ingress scale services state compose projects volumes; do
-    cargo bench --locked --bench "$bench" || incomplete+=("$bench")
+    cargo bench --locked --profile dist --bench "$bench" || incomplete+=("$bench")
 done
-MESITA_BIN=${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/release/mesita} benches/server.sh || incomplete+=(server)
+MESITA_BIN=${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/dist/mesita} benches/server.sh || incomplete+=(server)
 if [ "${#incomplete[@]}" -gt 0 ]; then
     echo "not measured in full: ${incomplete[*]}" >&2
     exit 1

@@ -51,8 +51,11 @@ check one-server-containerd 'root variable=MESITA_DOCKERD_PATH' 'PATH=$MESITA_DO
 check chaos 'root ip nft' scripts/checks/chaos.sh
 
 # The program on one machine.
-packaging='mesita cargo python3 javac dpkg-shlibdeps readelf strip'
-check packages "$packaging" "scripts/release.sh $results/packages"
+packaging='cargo python3 javac dpkg-deb rpmbuild readelf strip micromamba'
+# Later checks use the packages of the first one.
+packages="[ -e $results/packages ] || scripts/release.sh $results/packages"
+check packages "$packaging" "rm -rf $results/packages; scripts/release.sh $results/packages"
+check oldest-glibc "$packaging root ip curl jq" "$packages; scripts/checks/oldest-glibc.sh $results/packages"
 check spark 'mesita javac jq' scripts/labs/spark.sh
 check explore 'mesita curl image=busybox' 'scripts/labs/explore.sh 1'
 check link-faults 'mesita root nft image=busybox' 'PYTHONPATH=src/python python3 scripts/checks/compare_faults.py'
@@ -92,7 +95,9 @@ for store in classic containerd; do
     done
 done
 check server "$packaging root ip debootstrap qemu-system-x86_64 qemu-img ssh psql curl jq image=postgres:15 image=busybox" \
-    "scripts/release.sh $results/packages; scripts/labs/server.sh $results/packages"
+    "$packages; scripts/labs/server.sh $results/packages"
+check arm64 "$packaging root ip dockerd debootstrap qemu-system-aarch64 qemu-aarch64-static qemu-img ssh curl jq" \
+    "$packages; scripts/labs/arm64.sh $results/packages"
 
 if [ -z "$MESITA_CASES" ]; then
     check cases variable=MESITA_CASES false

@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
-# Writes the program as one stripped file, in an archive, in a Debian package and in a wheel: release.sh [FOLDER]
+# Writes the program as one stripped file, in an archive, a Debian package, an RPM and a wheel: release.sh [FOLDER]
 #
-# FOLDER defaults to target/release-files. MESITA_BIN names a program that was built from this tree; without it, the script
-# builds the release. The packages also carry the manual, the examples, the licences of all linked code, and the JVM driver,
-# which needs a JDK to build. Each file has its checksum beside it.
+# FOLDER defaults to target/release-files. The packages also carry the manual, the examples, the licences of all linked code, and the
+# JVM driver. Each file has its checksum beside it. Needs dpkg-deb, rpmbuild, binutils, Python and a JDK. For a processor whose
+# standard library the installed Rust lacks, micromamba gets another Rust.
+#
+#   PROCESSORS   those to build for (default: x86_64 aarch64; with MESITA_BIN, only that of this machine)
+#   MESITA_BIN   a program for this machine that was built from this tree, in place of a build
 set -euo pipefail
 built=${MESITA_BIN:+$(realpath -e "$MESITA_BIN")}
 files=${1:+$(realpath -m "$1")}
@@ -13,6 +16,10 @@ umask 022
 CARGO_DEB_VERSION=3.8.0
 MATURIN_VERSION=1.17.0
 WHEEL_VERSION=0.45.1
+ZIGBUILD_VERSION=0.24.1
+ZIG_VERSION=0.17.1
+# The oldest glibc that Rust's standard library supports. zig links against it, whatever this machine has.
+GLIBC=2.17
 
 fail() {
     echo "$*" >&2
@@ -21,14 +28,29 @@ fail() {
 
 target="$(cargo metadata --format-version 1 --no-deps --locked | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)"
-name="mesita-$version-$(rustc --print host-tuple)"
-python_tools="$target/release-tools/maturin-$MATURIN_VERSION-wheel-$WHEEL_VERSION"
+python_tools="$target/release-tools/maturin-$MATURIN_VERSION-wheel-$WHEEL_VERSION-zigbuild-$ZIGBUILD_VERSION-zig-$ZIG_VERSION"
+own_processor=$(uname -m)
+if [ -n "$built" ]; then : "${PROCESSORS:=$own_processor}"; else : "${PROCESSORS:=x86_64 aarch64}"; fi
 files=${files:-$target/release-files}
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
-# cargo-deb gets `work` as its target directory. [package.metadata.deb] in Cargo.toml names these two paths.
-program="$work/release/mesita"
-generated="$work/release/packaging"
+generated="$work/generated"
+
+# The compilers run for a long time, so look for all tools first.
+check_requirements() {
+    local tool processor
+    for tool in dpkg-deb rpmbuild rpm readelf strip python3 javac; do
+        command -v "$tool" >/dev/null || fail "$tool is missing; Debian has the tools in dpkg, rpm, binutils, python3-venv and default-jdk-headless"
+    done
+    for processor in $PROCESSORS; do
+        [[ $processor =~ ^(x86_64|aarch64)$ ]] || fail "PROCESSORS has $processor, not x86_64 or aarch64"
+        has_standard_library "$processor-unknown-linux-gnu" || command -v micromamba >/dev/null ||
+            fail "Rust lacks the standard library for $processor: run \`rustup target add $processor-unknown-linux-gnu\`, or install micromamba"
+    done
+    [[ " $PROCESSORS " = *" $own_processor "* ]] || fail "PROCESSORS needs $own_processor, whose program writes the manual pages"
+}
+
+has_standard_library() { [ -d "$(rustc --print target-libdir --target "$1")" ]; }
 
 install_missing_tools() {
     local cargo_deb="$target/release-tools/cargo-deb-$CARGO_DEB_VERSION"
@@ -39,24 +61,48 @@ install_missing_tools() {
     if [ ! -x "$python_tools/bin/maturin" ]; then
         python3 -m venv "$python_tools"
         "$python_tools/bin/python3" -m pip install --quiet --disable-pip-version-check \
-            "maturin==$MATURIN_VERSION" "wheel==$WHEEL_VERSION"
+            "maturin==$MATURIN_VERSION" "wheel==$WHEEL_VERSION" "cargo-zigbuild==$ZIGBUILD_VERSION" "ziglang==$ZIG_VERSION"
     fi
 }
 
-build_program() {
-    if [ -z "$built" ]; then
-        # Without --package, Cargo unites the features of all default members.
-        cargo build --release --locked --package mesita --bin mesita
-        built="$target/release/mesita"
+# compile TRIPLE
+compile() {
+    local path=$PATH toolchain="$target/toolchains/$1"
+    if ! has_standard_library "$1"; then
+        # A standard library fits only the compiler of its own version.
+        [ -x "$toolchain/bin/cargo" ] ||
+            micromamba create --yes --quiet --prefix "$toolchain" --override-channels --channel conda-forge "rust-std-$1>=1.89" rust
+        path="$toolchain/bin:$path"
     fi
-    install -D -m 755 "$built" "$program"
-    if [[ "$(readelf --sections --wide "$program")" = *' .symtab '* ]]; then strip "$program"; fi
-    cp "$program" "$work/$name"
+    # Without --package, Cargo unites the features of all default members.
+    PATH="$python_tools/bin:$path" cargo-zigbuild zigbuild --profile dist --locked --package mesita --bin mesita --target "$1.$GLIBC"
+}
 
-    # The program must run without an environment.
-    local said
-    said="$(cd "$work" && env -i "./$name" version | sed -n 1p)"
-    [ "$said" = "mesita $version" ] || fail "the program says \"$said\", not \"mesita $version\""
+# build_program PROCESSOR
+build_program() {
+    local triple="$1-unknown-linux-gnu" copy="$work/$1/release/mesita"
+    if [ -n "$built" ] && [ "$1" = "$own_processor" ]; then
+        install -D -m 755 "$built" "$copy"
+        if [[ "$(readelf --sections --wide "$copy")" = *' .symtab '* ]]; then strip "$copy"; fi
+    else
+        compile "$triple"
+        install -D -m 755 "$target/$triple/dist/mesita" "$copy"
+        [ "$(needed_glibc "$copy")" = "$GLIBC" ] || fail "the program for $1 needs glibc $(needed_glibc "$copy"), not $GLIBC"
+    fi
+    check_libraries "$copy"
+}
+
+# The newest glibc whose symbols a program uses.
+needed_glibc() {
+    readelf --version-info "$1" | grep -oP 'GLIBC_\K2\.\d+' | sort -V | tail -n 1 || fail "$1 uses no glibc"
+}
+
+# A wheel may rely only on these libraries (PEP 599), and the other packages name no others.
+check_libraries() {
+    local library
+    for library in $(readelf --dynamic "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p'); do
+        [[ $library =~ ^(lib(c|m|dl|rt|util|pthread|gcc_s)\.so|ld-linux) ]] || fail "a package cannot rely on $library"
+    done
 }
 
 collect_documents() {
@@ -70,6 +116,10 @@ collect_documents() {
 }
 
 generate_files() {
+    local program="$work/$own_processor/release/mesita" said
+    # The program must run without an environment.
+    said="$(cd "$work" && env -i "$program" version | sed -n 1p)"
+    [ "$said" = "mesita $version" ] || fail "the program says \"$said\", not \"mesita $version\""
     mkdir -p "$generated/completions" "$generated/man"
     "$program" completion bash >"$generated/completions/mesita.bash"
     "$program" completion fish >"$generated/completions/mesita.fish"
@@ -93,35 +143,46 @@ check_content() {
 }
 
 build_archive() {
-    local content="$work/archive/$name"
+    local content="$stage/archive/$name"
     mkdir -p "$content"
     cp -R "$program" "$generated"/{completions,man,mesita-driver.jar} "$generated"/doc/* scripts/mesita.service "$content"
-    tar --sort=name --owner=0 --group=0 --numeric-owner -C "$work/archive" -cf - "$name" | gzip -n >"$work/$name.tar.gz"
+    tar --sort=name --owner=0 --group=0 --numeric-owner -C "$stage/archive" -cf - "$name" | gzip -n >"$stage/$name.tar.gz"
 }
 
+# cargo-deb lays out the files and writes the maintainer scripts. It could name neither another processor nor an older glibc.
 build_deb() {
-    # The system's xz is several times faster than the one in a debug build of cargo-deb. cargo-deb warns that it finds no
-    # libraries for the scripts of the examples, which is harmless.
-    CARGO_TARGET_DIR=$work cargo-deb --package mesita --no-build --no-strip --locked --compress-system --output "$work/"
-    dpkg-deb --extract "$work"/*.deb "$work/deb"
-    check_content "Debian package" "$work"/deb/usr/{bin/mesita,share/doc/mesita,share/java}
+    local architecture
+    case $processor in
+    x86_64) architecture=amd64 ;;
+    aarch64) architecture=arm64 ;;
+    esac
+    # `stage` is its target directory. [package.metadata.deb] in Cargo.toml names the paths in it.
+    cp -R "$generated" "$stage/release/packaging"
+    CARGO_TARGET_DIR=$stage cargo-deb --package mesita --no-build --no-strip --locked --fast --compress-type gz --compress-system \
+        --output "$stage/draft"
+    dpkg-deb --raw-extract "$stage/draft" "$stage/deb"
+    sed -i -e "s/^Architecture: .*/Architecture: $architecture/" -e "s/^Depends: .*/Depends: libc6 (>= $glibc)/" "$stage/deb/DEBIAN/control"
+    # Debian 11 cannot unpack zstd, the default of Ubuntu.
+    dpkg-deb --root-owner-group -Zxz -z3 --build "$stage/deb" "$stage" >/dev/null
+    dpkg-deb --extract "$stage"/*.deb "$stage/from-deb"
+    check_content "Debian package" "$stage"/from-deb/usr/{bin/mesita,share/doc/mesita,share/java}
 }
 
-# Prints the manylinux tag (PEP 600) of the newest glibc whose symbols the program uses.
-platform_tag() {
-    local library glibc
-    for library in $(readelf --dynamic "$program" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p'); do
-        [[ $library =~ ^(lib(c|m|dl|rt|pthread|gcc_s)\.so|ld-linux) ]] || fail "a wheel cannot rely on $library"
-    done
-    glibc=$(readelf --version-info "$program" | grep -oP 'GLIBC_2\.\K\d+' | sort -n | tail -n 1) || fail "the program uses no glibc"
-    echo "manylinux_2_${glibc}_$(uname -m)"
+# The RPM has the files of the Debian package.
+build_rpm() {
+    local log="$stage/rpmbuild.log"
+    rpmbuild -bb --target "$processor-linux" --define "_topdir $stage/rpm" --define "_rpmdir $stage" --define "version $version" \
+        --define "glibc $glibc" --define "content $stage/from-deb" scripts/packaging/mesita.spec >"$log" 2>&1 || fail "$(tail "$log")"
+    mkdir "$stage/from-rpm"
+    rpm2archive - <"$stage/mesita-$version-1.$processor.rpm" | tar -xz -C "$stage/from-rpm"
+    check_content RPM "$stage"/from-rpm/usr/{bin/mesita,share/doc/mesita,share/java}
 }
 
 # `maturin build` cannot take a ready program, so maturin writes only the metadata.
 build_wheel() {
-    local content="$work/wheel" tag
+    # The manylinux tag of PEP 600.
+    local content="$stage/wheel" tag="manylinux_${glibc/./_}_$processor"
     local data="$content/mesita-$version.data" info="$content/mesita-$version.dist-info"
-    tag=$(platform_tag)
     "$python_tools/bin/maturin" pep517 write-dist-info --locked --metadata-directory "$content"
     sed -i "s/^Tag: .*/Tag: py3-none-$tag/" "$info/WHEEL"
     (cd src/python && git ls-files -z mesita | xargs -0 cp --parents --target-directory "$content")
@@ -129,26 +190,36 @@ build_wheel() {
     mkdir -p "$data"/data/share/{doc,java}
     cp "$generated/mesita-driver.jar" "$data/data/share/java"
     cp -R "$generated/doc" "$data/data/share/doc/mesita"
-    "$python_tools/bin/wheel" pack --dest-dir "$work" "$content"
+    "$python_tools/bin/wheel" pack --dest-dir "$stage" "$content"
 
-    python3 -m venv --without-pip "$work/venv"
-    "$python_tools/bin/pip" --python "$work/venv" install --quiet --disable-pip-version-check --no-index "$work"/*.whl
-    check_content wheel "$work"/venv/{bin/mesita,share/doc/mesita,share/java}
-    "$work/venv/bin/python3" -I -c 'from importlib.util import find_spec; assert find_spec("mesita.pytest_plugin")'
+    "$python_tools/bin/pip" install --quiet --disable-pip-version-check --no-index --platform "$tag" --only-binary :all: \
+        --target "$stage/from-wheel" "$stage"/*.whl
+    check_content wheel "$stage"/from-wheel/{bin/mesita,share/doc/mesita,share/java}
+    [ -f "$stage/from-wheel/mesita/pytest_plugin.py" ] || fail "the wheel lacks the pytest plugin"
 }
 
+# build_packages PROCESSOR; the functions that it calls read its variables.
+build_packages() {
+    local processor=$1 stage="$work/$1" name="mesita-$version-$1-unknown-linux-gnu" glibc path file
+    local program="$stage/release/mesita"
+    glibc=$(needed_glibc "$program")
+    cp "$program" "$stage/$name"
+    build_archive
+    build_deb
+    build_rpm
+    build_wheel
+    mkdir -p "$files"
+    for path in "$stage/$name" "$stage"/*.{tar.gz,deb,rpm,whl}; do
+        file="$(basename "$path")"
+        mv "$path" "$files/$file"
+        (cd "$files" && sha256sum "$file" >"$file.sha256")
+        echo "$files/$file: $(wc -c <"$files/$file") bytes"
+    done
+}
+
+check_requirements
 install_missing_tools
 collect_documents
-build_program
+for processor in $PROCESSORS; do build_program "$processor"; done
 generate_files
-build_archive
-build_deb
-build_wheel
-
-mkdir -p "$files"
-for path in "$work/$name" "$work"/*.{tar.gz,deb,whl}; do
-    file="$(basename "$path")"
-    mv "$path" "$files/$file"
-    (cd "$files" && sha256sum "$file" >"$file.sha256")
-    echo "$files/$file: $(wc -c <"$files/$file") bytes"
-done
+for processor in $PROCESSORS; do build_packages "$processor"; done

@@ -3,4 +3,4 @@
 # the memory of the cluster, and the latency for other clients with and without them. Optimised, as users run it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-MESITA_STREAMS=${1:-1000} exec cargo test --locked --release --test e2e -- --nocapture many_streams::
+MESITA_STREAMS=${1:-1000} exec cargo test --locked --profile dist --test e2e -- --nocapture many_streams::

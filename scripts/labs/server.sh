@@ -33,8 +33,6 @@ FULL_DISK_SECONDS=60
 # A power cut closes no connection, so the client needs timeouts.
 database="postgres://postgres:secret@$GUEST_ADDRESS/postgres?connect_timeout=30&keepalives_idle=5&keepalives_interval=5&tcp_user_timeout=30000"
 
-# Shows the output of a command only if it fails.
-quietly() { "$@" >>"$work/commands.log" 2>&1 || fail "$* has failed:"$'\n'"$(tail -n 30 "$work/commands.log")"; }
 mesita() { in_guest timeout "$GUEST_WAIT_SECONDS" mesita "$@"; }
 query() { in_namespace client psql -qAtX "$database" "$@"; }
 
@@ -210,7 +208,7 @@ finish() {
 
 trap finish EXIT
 if [ -d "$package" ]; then
-    package=$(find "$package" -maxdepth 1 -name '*.deb' -printf '%T@ %p\n' | sort -n | tail -n 1 | cut -d' ' -f2-)
+    package=$(find "$package" -maxdepth 1 -name '*_amd64.deb' -printf '%T@ %p\n' | sort -n | tail -n 1 | cut -d' ' -f2-)
 fi
 for stage in $STAGES; do
     declare -F "stage_$stage" >/dev/null || fail "there is no stage $stage"

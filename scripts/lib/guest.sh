@@ -1,8 +1,10 @@
 # shellcheck shell=bash
 # A virtual server for a script that sources this file: Debian under QEMU, with systemd, cgroup v2, systemd-resolved and Docker.
 # The guest reaches the network namespace `client`, and nothing else. Its disk and its console.log are in the folder `work`.
-# Needs root on x86-64, debootstrap, qemu-system-x86, qemu-utils and ssh.
+# Needs root on x86-64, debootstrap, qemu-system-x86, qemu-utils and ssh. A guest for arm64 needs qemu-system-arm instead, and for
+# the build of its disk qemu-user-static, registered in binfmt_misc.
 #
+#   GUEST_ARCH     amd64 (default) or arm64
 #   GUEST_CACHE    the folder of the base disk, which is built once; delete it to get newer packages
 #   GUEST_MIRROR   the Debian mirror (default: that of debootstrap)
 #   GUEST_ACCEL    kvm or tcg; the default is emulation (tcg), because KVM can hang inside of another virtual machine
@@ -16,10 +18,20 @@ GUEST_SUITE=trixie
 GUEST_ADDRESS=10.99.0.2
 CLIENT_ADDRESS=10.99.0.1
 GUEST_WAIT_SECONDS=600
-: "${GUEST_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/mesita-guest}" "${GUEST_ACCEL:=tcg}"
-base=$GUEST_CACHE/$GUEST_SUITE
+: "${GUEST_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/mesita-guest}" "${GUEST_ACCEL:=tcg}" "${GUEST_ARCH:=amd64}"
+base=$GUEST_CACHE/$GUEST_SUITE-$GUEST_ARCH
 
 fail() { echo "$*" >&2; exit 1; }
+
+# Shows the output of a command only if it fails.
+quietly() { "$@" >>"$work/commands.log" 2>&1 || fail "$* has failed:"$'\n'"$(tail -n 30 "$work/commands.log")"; }
+
+# These processors lack the extensions that are slow under emulation.
+case $GUEST_ARCH in
+amd64) machine=(qemu-system-x86_64 -cpu Nehalem) console=ttyS0 ;;
+arm64) machine=(qemu-system-aarch64 -machine virt -cpu cortex-a72) console=ttyAMA0 ;;
+*) fail "GUEST_ARCH is $GUEST_ARCH, not amd64 or arm64" ;;
+esac
 
 # wait_for_guest WHAT COMMAND…; waits longer than `wait_until` and asks less often, because each attempt slows the guest down.
 wait_for_guest() {
@@ -47,8 +59,8 @@ configure_system() {
 
 build_base_disk() {
     local root=$base/root
-    local packages=systemd-sysv,systemd-resolved,udev,dbus,kmod,zstd,initramfs-tools,linux-image-cloud-amd64,e2fsprogs
-    packages+=,apparmor,docker.io,docker-cli,nftables,openssh-server,iproute2,procps,ca-certificates
+    local packages=systemd-sysv,systemd-resolved,udev,dbus,kmod,zstd,initramfs-tools,linux-image-cloud-$GUEST_ARCH,e2fsprogs
+    packages+=,apparmor,docker.io,docker-cli,nftables,openssh-server,iproute2,procps,ca-certificates,busybox-static
     echo "building the base disk in $base"
     rm -rf --one-file-system "$root" "$base"/key{,.pub}
     # An initramfs with only the drivers of the disk boots faster.
@@ -56,7 +68,7 @@ build_base_disk() {
     printf 'MODULES=list\nRESUME=none\n' >"$root/etc/initramfs-tools/conf.d/guest"
     printf '%s\n' virtio_pci virtio_blk ext4 >"$root/usr/share/initramfs-tools/modules.d/guest"
     # The mounts of debootstrap end with its namespace, also after a failure.
-    unshare --mount debootstrap --variant=minbase "--include=$packages" "$GUEST_SUITE" "$root" \
+    unshare --mount debootstrap "--arch=$GUEST_ARCH" --variant=minbase "--include=$packages" "$GUEST_SUITE" "$root" \
         ${GUEST_MIRROR:+"$GUEST_MIRROR"} >"$base/build.log" 2>&1 || fail "$(tail "$base/build.log")"
     ssh-keygen -q -t ed25519 -N '' -C guest -f "$base/key"
     configure_system "$root"
@@ -79,9 +91,9 @@ close_connection() { ssh -F none -S "$work/ssh" -O exit guest 2>/dev/null || tru
 is_guest_off() { [ ! -e "$work/qemu.pid" ] || has_ended "$(<"$work/qemu.pid")"; }
 
 boot_guest() {
-    in_namespace client qemu-system-x86_64 -accel "$GUEST_ACCEL" -cpu Nehalem -m 1536 -nodefaults -display none -no-reboot \
+    in_namespace client "${machine[@]}" -accel "$GUEST_ACCEL" -m 1536 -nodefaults -display none -no-reboot \
         -kernel "$base/kernel" -initrd "$base/initrd" -drive "file=$work/disk,if=virtio" -device virtio-rng-pci \
-        -append 'root=/dev/vda console=ttyS0 loglevel=4 net.ifnames=0 mitigations=off cryptomgr.notests systemd.ssh_auto=no' \
+        -append "root=/dev/vda console=$console loglevel=4 net.ifnames=0 mitigations=off cryptomgr.notests systemd.ssh_auto=no" \
         -netdev tap,id=net,ifname=guest,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile= \
         -chardev "file,id=console,path=$work/console.log,append=on" -serial chardev:console -pidfile "$work/qemu.pid" -daemonize
     wait_for_guest "the boot" in_guest true

@@ -54,8 +54,13 @@ plug_in() {
 # add_host NAME: with the storage driver of this machine's engine, unless IMAGE_STORE is `classic` or `containerd`. The second one
 # takes `dockerd` 25 or newer and its `containerd` from the directory MESITA_DOCKERD_PATH.
 add_host() {
-    local folder=$work/$1
     connect "$1"
+    equip_host "$1"
+}
+
+# equip_host NAME: gives an existing namespace a home and an engine.
+equip_host() {
+    local folder=$work/$1
     mkdir -p "$folder/.config/mesita"
     printf '[dns]\nforward = []\n' >"$folder/.config/mesita/config.toml"
     echo '{}' >"$folder/daemon.json"
