@@ -90,6 +90,7 @@ mod nodes;
 mod one_server;
 mod outliving;
 mod output;
+mod overlapping_launches;
 mod ownership;
 mod page;
 mod persistent_volumes;

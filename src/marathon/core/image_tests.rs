@@ -43,7 +43,7 @@ impl Nodes {
         load
     }
 
-    fn answer(&mut self, load: ImageLoad, outcome: ImageLoadOutcome) {
+    fn answer_load(&mut self, load: ImageLoad, outcome: ImageLoadOutcome) {
         self.script.handle(Input::ImagesLoaded { load, outcome });
     }
 
@@ -93,7 +93,7 @@ fn an_instance_that_ends_first_serves_until_its_node_has_the_new_image() {
     assert_eq!(nodes.end_killed(), [""; 0]);
     assert_eq!(nodes.take_loads(), [], "one request is open");
     assert!(nodes.reasons_of_web().contains(&format!("while node-{host} loads the new image")));
-    nodes.answer(load, ImageLoadOutcome::Loaded);
+    nodes.answer_load(load, ImageLoadOutcome::Loaded);
     assert_eq!(nodes.end_killed(), [format!("/web on {host}")]);
     assert_eq!(nodes.start_all().len(), 1);
 }
@@ -103,11 +103,11 @@ fn a_slow_load_is_asked_for_again_and_a_failed_one_fails_the_deployment() {
     let mut nodes = Nodes::running(&[with_data(FIRST)]);
     nodes.script.put(&[with_data(SECOND)]);
     let load = nodes.only_load();
-    nodes.answer(load, ImageLoadOutcome::Unanswered);
+    nodes.answer_load(load, ImageLoadOutcome::Unanswered);
     assert_eq!(nodes.failure_of_web(), None);
     nodes.script.run_for(seconds(1));
     let load = nodes.only_load();
-    nodes.answer(load, ImageLoadOutcome::Failed("no space left".to_owned()));
+    nodes.answer_load(load, ImageLoadOutcome::Failed("no space left".to_owned()));
     assert!(nodes.failure_of_web().is_some_and(|text| text.contains("no space left")));
     assert!(nodes.reasons_of_web().contains("cannot use the new image: no space left"));
     nodes.script.run_for(seconds(29));
@@ -117,7 +117,7 @@ fn a_slow_load_is_asked_for_again_and_a_failed_one_fails_the_deployment() {
     nodes.script.handle(Input::ResetDelay { app_id: "/web".to_owned() });
     assert_eq!(nodes.failure_of_web(), None, "the user tries again");
     let load = nodes.only_load();
-    nodes.answer(load, ImageLoadOutcome::Loaded);
+    nodes.answer_load(load, ImageLoadOutcome::Loaded);
     assert_eq!(nodes.end_killed().len(), 1);
 }
 
@@ -128,9 +128,9 @@ fn the_load_for_a_superseded_version_does_not_count() {
     let superseded = nodes.only_load();
     nodes.script.put(&[with_data("web:mesita-3333333333333333")]);
     let load = nodes.only_load();
-    nodes.answer(superseded, ImageLoadOutcome::Loaded);
+    nodes.answer_load(superseded, ImageLoadOutcome::Loaded);
     assert_eq!(nodes.end_killed(), [""; 0]);
-    nodes.answer(load, ImageLoadOutcome::Loaded);
+    nodes.answer_load(load, ImageLoadOutcome::Loaded);
     assert_eq!(nodes.end_killed().len(), 1);
 }
 
@@ -157,7 +157,7 @@ fn a_rolling_update_does_not_wait_for_a_node_that_is_down() {
     let loads = nodes.take_loads();
     assert_eq!(loads.len(), 3);
     for load in loads.into_iter().filter(|load| load.agent_id != "agent-c") {
-        nodes.answer(load, ImageLoadOutcome::Loaded);
+        nodes.answer_load(load, ImageLoadOutcome::Loaded);
     }
     assert_eq!(nodes.end_killed(), [""; 0]);
     let lost = nodes.script.state.instances().values().filter(|instance| instance.host == "c");
