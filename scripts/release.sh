@@ -159,8 +159,8 @@ build_deb() {
     # `stage` is its target directory. [package.metadata.deb] in Cargo.toml names the paths in it.
     cp -R "$generated" "$stage/release/packaging"
     CARGO_TARGET_DIR=$stage cargo-deb --package mesita --no-build --no-strip --locked --fast --compress-type gz --compress-system \
-        --output "$stage/draft"
-    dpkg-deb --raw-extract "$stage/draft" "$stage/deb"
+        --output "$stage/draft/" >/dev/null
+    dpkg-deb --raw-extract "$stage"/draft/*.deb "$stage/deb"
     sed -i -e "s/^Architecture: .*/Architecture: $architecture/" -e "s/^Depends: .*/Depends: libc6 (>= $glibc)/" "$stage/deb/DEBIAN/control"
     # Debian 11 cannot unpack zstd, the default of Ubuntu.
     dpkg-deb --root-owner-group -Zxz -z3 --build "$stage/deb" "$stage" >/dev/null
@@ -192,7 +192,7 @@ build_wheel() {
     cp -R "$generated/doc" "$data/data/share/doc/mesita"
     "$python_tools/bin/wheel" pack --dest-dir "$stage" "$content"
 
-    "$python_tools/bin/pip" install --quiet --disable-pip-version-check --no-index --platform "$tag" --only-binary :all: \
+    "$python_tools/bin/pip" install --quiet --disable-pip-version-check --root-user-action ignore --no-index --platform "$tag" --only-binary :all: \
         --target "$stage/from-wheel" "$stage"/*.whl
     check_content wheel "$stage"/from-wheel/{bin/mesita,share/doc/mesita,share/java}
     [ -f "$stage/from-wheel/mesita/pytest_plugin.py" ] || fail "the wheel lacks the pytest plugin"
