@@ -14,7 +14,7 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --privileged --init --volume /var/lib/docker
-    timeout-minutes: 240
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2

@@ -497,4 +497,12 @@ fn an_image_for_another_processor_is_refused_before_anything_stops() {
         fs::write(team.checkout().join("app.json"), app.to_string()).expect("written");
         assert_refused(&["deploy", "app.json"], "but this node runs");
     });
+
+    // An image that was built for the nodes of another cluster is built again.
+    let build = json!({ "context": ".", "labels": { "mesita.built-for-nodes": foreign } });
+    save_lone_service(&team, "3", &json!({ "platform": format!("linux/{foreign}"), "build": build }));
+    team.run(&["compose", "build"]).expect("built");
+    save_lone_service(&team, "3", &json!({}));
+    team.run(&["deploy"]).expect("deployed");
+    team.wait_for_version(PUBLISHED, "3");
 }
