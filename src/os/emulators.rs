@@ -3,13 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-/// The kernel has a file for each emulator here. Other systems than Linux lack the folder.
-const REGISTRY: &str = "/proc/sys/fs/binfmt_misc";
+use super::system;
 
 /// The processors whose programs containers can run through an emulator, with QEMU's names, such as `aarch64`.
 #[must_use]
 pub fn emulated_processors() -> Vec<String> {
-    registered_in(Path::new(REGISTRY))
+    system::host::emulator_registry().map(registered_in).unwrap_or_default()
 }
 
 fn registered_in(registry: &Path) -> Vec<String> {

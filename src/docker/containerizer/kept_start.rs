@@ -121,12 +121,8 @@ impl KeptStart<'_> {
         if should_run && !is_new && !is_running(&found) && !shared_engine::has_start_error(&found) {
             return Ok(Err(Exit::Stopped(shared_engine::exit_code(&found))));
         }
-        if let Some(policy) =
-            plan.host.restart_policy.clone().filter(|policy| !is_new && policy.name != policy_of(&found))
-        {
-            let update =
-                ContainerUpdateBody { restart_policy: Some(policy), ..ContainerUpdateBody::default() };
-            client.update_container(&id, update).await.map_err(refused)?;
+        if !is_new {
+            update_restart_policy(client, &found, &plan).await.map_err(refused)?;
         }
         let restart = match is_restarting(&found) {
             true => permit.wait_for(self.task.await_restart(&found)).await?.map_err(refused)?,
@@ -228,6 +224,19 @@ impl KeptStart<'_> {
             reconnect(client, id, &plan).await?;
         }
     }
+}
+
+/// Gives an existing container the restart policy of the plan.
+async fn update_restart_policy(
+    client: &Docker,
+    found: &ContainerInspectResponse,
+    plan: &ContainerPlan,
+) -> Result<(), RunError> {
+    if let Some(policy) = plan.host.restart_policy.clone().filter(|policy| policy.name != policy_of(found)) {
+        let update = ContainerUpdateBody { restart_policy: Some(policy), ..ContainerUpdateBody::default() };
+        client.update_container(found.id.as_deref().unwrap_or_default(), update).await?;
+    }
+    Ok(())
 }
 
 fn has_addresses(plan: &ContainerPlan) -> bool {

@@ -1,5 +1,6 @@
 //! Facts about the host, read from `/proc`.
 
+use std::path::Path;
 use std::{fs, io};
 
 use mesita_base::host::Memory;
@@ -11,6 +12,11 @@ use nix::sys::resource::{Resource, getrlimit};
 /// Only on other systems than Linux.
 pub fn check_runs_nodes() -> io::Result<()> {
     Ok(())
+}
+
+/// The folder in which the kernel has a file for each emulator.
+pub(crate) fn emulator_registry() -> Option<&'static Path> {
+    Some(Path::new("/proc/sys/fs/binfmt_misc"))
 }
 
 /// The hard limits of this process for open files and processes, which also bind a container engine beside it. The

@@ -1,6 +1,7 @@
 //! Facts about the host, as the crate `sysinfo` reports them.
 
 use std::io;
+use std::path::Path;
 
 use mesita_base::host::Memory;
 use sysinfo::{MemoryRefreshKind, System};
@@ -13,6 +14,11 @@ use super::needs_linux;
 /// Always.
 pub fn check_runs_nodes() -> io::Result<()> {
     Err(needs_linux("`mesita node`", "run it in a Linux virtual machine, or use `mesita dev` or `mesita up`"))
+}
+
+/// Always `None`: the engine has the emulators of a virtual machine.
+pub(crate) fn emulator_registry() -> Option<&'static Path> {
+    None
 }
 
 /// No limit of this process binds a container engine, which runs in a virtual machine.
