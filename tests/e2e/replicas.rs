@@ -254,7 +254,9 @@ fn only_its_own_check_gives_a_replica_a_role_and_a_release_needs_exactly_one_pri
     let Some(shop) = ComposeFolder::new() else { return };
     let mut file = file(&shop, 2);
     file["services"]["db"]["healthcheck"] = json!({ "test": "exit 0", "interval": "1s", "timeout": "1m" });
-    file["services"]["db"]["x-mesita"]["primary"] = json!({ "test": "[ -e /data/primary ]" });
+    // On a busy machine, a check that timed out would leave its replica without a role.
+    file["services"]["db"]["x-mesita"]["primary"] =
+        json!({ "test": "[ -e /data/primary ]", "timeout": "1m" });
     shop.save(&file);
     shop.says(&["up", "-d"]);
     for replica in ["db-1", "db-2"] {

@@ -83,20 +83,23 @@ impl Releases {
     }
 }
 
-/// Time in which all replicas of a service report their present roles. Zero if the release has started none of them.
+/// Time in which all replicas of a service report their present roles. Zero if all have a role, and the release has started
+/// none of them.
 fn time_for_reports(view: &dyn AppsView, app: &AppSpec, release: &OpenRelease) -> Duration {
+    let Some(check) = &app.definition.check else { return Duration::ZERO };
     let mut replicas = replicas_of(view, app.id());
     replicas.retain(|replica| replica.instances() > 0);
+    // A second primary whose check has just timed out has no role either.
+    let lacks_role = replicas.iter().any(|replica| role_of(view, replica.id()).is_none());
     let mut statuses = replicas.iter().flat_map(|replica| view.statuses(replica.id()));
     let has_new_task =
         statuses.any(|status| status.started.is_none_or(|time| time.nanos() >= release.time_ns));
-    if !has_new_task {
+    let seconds = if lacks_role {
+        check.interval_seconds + check.timeout_seconds
+    } else if has_new_task {
+        check.interval_seconds
+    } else {
         return Duration::ZERO;
-    }
-    let Some(check) = &app.definition.check else { return Duration::ZERO };
-    let mut seconds = check.interval_seconds;
-    if replicas.iter().any(|replica| role_of(view, replica.id()).is_none()) {
-        seconds += check.timeout_seconds;
-    }
+    };
     seconds_capped(seconds, MAX_WAIT) + REPORT_TIME
 }

@@ -145,6 +145,19 @@ fn a_second_primary_that_reports_late_is_not_missed() {
 }
 
 #[test]
+fn an_unchanged_release_does_not_miss_a_second_primary_whose_check_has_timed_out_once() {
+    let mut script = Script::with_roles(&[PRIMARY, SECONDARY]);
+    script.pass(4);
+    script.report_role(2, true, PRIMARY);
+    script.report_role(2, true, CANNOT_RUN);
+    let again = script.release(&deploy(&replicas(2))).release;
+    script.pass(2);
+    script.report_role(2, true, PRIMARY);
+    script.pass(65);
+    script.assert_failed(again, "succeeds in 2 replicas");
+}
+
+#[test]
 fn one_replica_of_three_starts_without_a_primary() {
     let mut script = Script::new();
     script.release(&deploy(&replicas(3)[..1]));
