@@ -1,7 +1,7 @@
 //! What the releases of a project need on a machine: their images, and the archives with their files.
 //!
 //! The leader tells the agents of a project which images its restorable releases have, so that they keep these and free the
-//! others. Before a rollback, it also asks what they lack.
+//! others. Before a rollback, it also asks what they lack. Before an update stops an instance, it has them get the new image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,20 @@ pub struct ReleaseInputs {
     pub kept_images: BTreeSet<String>,
     /// What the agent checks, by service.
     pub needed: BTreeMap<String, ServiceInputs>,
+    /// The images that the agent gets into its engine. A request with such images asks for nothing else, and the answer names
+    /// images in the place of services.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub preloads: BTreeSet<WantedImage>,
+}
+
+/// An image that a task will need.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct WantedImage {
+    /// Its name.
+    pub name: String,
+    /// Such as `linux/arm64`. `None` means that of the engine.
+    pub platform: Option<String>,
 }
 
 /// What a container of a service needs.

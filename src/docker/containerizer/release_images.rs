@@ -16,7 +16,7 @@ use mesita_agent::core::container::LaunchSpec;
 use mesita_api::archives::{ArchiveId, SnapshotPath, pin_of};
 use mesita_api::config::EngineSharing;
 use mesita_api::kept_container::{RestoredImage, compose_labels};
-use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs, WantedImage};
 use mesita_messages::images::KeptImage;
 
 use super::containers::Shared;
@@ -196,8 +196,8 @@ impl Shared {
 
     /// See [`Containerizer::keep_inputs`](mesita_agent::containerizer::Containerizer::keep_inputs).
     pub(super) async fn keep_inputs(&self, inputs: &ReleaseInputs) -> Result<MissingInputs, EngineError> {
-        if inputs.project.is_empty() {
-            return self.preload_images(inputs).await;
+        if !inputs.preloads.is_empty() {
+            return self.preload_images(&inputs.preloads).await;
         }
         self.keep_only_images(&inputs.project, &inputs.kept_images).await?;
         let client = self.engine.client().await?;
@@ -214,15 +214,14 @@ impl Shared {
         Ok(missing)
     }
 
-    async fn preload_images(&self, inputs: &ReleaseInputs) -> Result<MissingInputs, EngineError> {
+    async fn preload_images(&self, images: &BTreeSet<WantedImage>) -> Result<MissingInputs, EngineError> {
         let mut missing = MissingInputs::default();
-        for (key, needed) in &inputs.needed {
-            let problem = match &self.archives {
-                Some(source) => self.preloads.load(&self.engine, source, &needed.image).await?,
-                // Such an agent has no other image than those of its engine.
-                None => None,
-            };
-            missing.by_service.extend(problem.map(|problem| (key.clone(), problem)));
+        // On a laptop, the client has given the images to this very engine.
+        let Some(source) = &self.archives else { return Ok(missing) };
+        for image in images {
+            if let Some(problem) = self.preloads.load(&self.engine, source, image).await? {
+                missing.by_service.insert(image.name.clone(), problem);
+            }
         }
         Ok(missing)
     }

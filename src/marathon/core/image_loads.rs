@@ -2,14 +2,16 @@
 //!
 //! An update that ends an old instance first would otherwise be down for as long as the load takes, and for good if it fails.
 //! [`Services::request_image_loads`] asks each node, and `Services::kill_surplus` waits for [`Services::awaits_images`].
-//! This concerns the images that the masters keep. A client has the cluster pull the others before it changes a service.
+//! [`preloaded_images`] says which images this concerns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::archives::pin_of;
+use mesita_api::docker::Parameter;
+use mesita_api::release_inputs::WantedImage;
 use mesita_base::time::Mono;
-use mesita_definitions::writes_to_host;
+use mesita_definitions::{AppSpec, writes_to_host};
 
 use super::deploy::TargetVersion;
 use super::io::Effect;
@@ -31,8 +33,8 @@ pub struct ImageLoad {
     pub config_ns: i64,
     /// The agent of the node.
     pub agent_id: String,
-    /// The pinned names.
-    pub images: BTreeSet<String>,
+    /// The images that its old instances on the node do not have.
+    pub images: BTreeSet<WantedImage>,
 }
 
 /// What has become of an [`ImageLoad`].
@@ -64,15 +66,29 @@ enum LoadState {
     },
 }
 
+/// The images of an app that a node gets before an old instance ends: those that the masters keep, and all of a project's service.
+///
+/// Marathon's own apps may bring the login for their registry with each task, so only a launch can pull for them. The image of a
+/// rollback may be known by its id alone, and has a check of its own.
+fn preloaded_images(app: &AppSpec) -> Vec<WantedImage> {
+    let is_pulled_early = app.kept.as_ref().is_some_and(|kept| kept.restored_image.is_none());
+    let platform = app.parameters().find_map(|parameter| match parameter {
+        Parameter::Platform(platform) => Some(platform),
+        _ => None,
+    });
+    let names = app.images().filter(|name| is_pulled_early || pin_of(name).is_some());
+    names.map(|name| WantedImage { name: name.to_owned(), platform: platform.cloned() }).collect()
+}
+
 impl Services {
     /// The loads that must be complete before an old instance of an app ends.
     fn missing_loads(&self, id: &str, target: &TargetVersion) -> Vec<ImageLoad> {
-        let pinned = || target.app.images().filter(|image| pin_of(image).is_some());
-        if target.waits || pinned().next().is_none() {
+        let images = preloaded_images(&target.app);
+        if target.waits || images.is_empty() {
             return Vec::new();
         }
         let config_ns = target.replace_before_ns;
-        let mut by_agent = BTreeMap::<&str, BTreeSet<String>>::new();
+        let mut by_agent = BTreeMap::<&str, BTreeSet<WantedImage>>::new();
         for (instance, status) in self.old_instances(id, config_ns).filter(|(_, status)| !status.killing) {
             let Some(agent) = self.nodes.get(&instance.agent_id).filter(|agent| agent.is_reachable) else {
                 continue;
@@ -81,9 +97,10 @@ impl Services {
             if !writes_to_host(&target.app) && violated_constraint(agent, &target.app).is_some() {
                 continue;
             }
-            let is_new =
-                |image: &&str| status.app.as_ref().is_none_or(|old| old.images().all(|one| one != *image));
-            by_agent.entry(agent.id()).or_default().extend(pinned().filter(is_new).map(str::to_owned));
+            let is_new = |image: &&WantedImage| {
+                status.app.as_ref().is_none_or(|old| old.images().all(|name| name != image.name))
+            };
+            by_agent.entry(agent.id()).or_default().extend(images.iter().filter(is_new).cloned());
         }
         by_agent.retain(|agent_id, images| {
             !images.is_empty() && !matches!(self.load_state(id, config_ns, agent_id), Some(LoadState::Loaded))

@@ -2,6 +2,8 @@
 
 use mesita_api::archives::ArchiveId;
 use mesita_api::deploy_policy::node_attributes::ARCH;
+use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::release_inputs::WantedImage;
 use mesita_api::v1::TaskState::TaskUnreachable;
 use mesita_messages::architectures::EMULATES_ATTRIBUTE;
 use mesita_state::{Command, ImageChange, StoredImage};
@@ -87,7 +89,8 @@ fn an_instance_that_ends_first_serves_until_its_node_has_the_new_image() {
     let host = nodes.hosts("/web");
     nodes.script.put(&[with_data(SECOND)]);
     let load = nodes.only_load();
-    assert_eq!((&load.agent_id, &load.images), (&format!("agent-{host}"), &[SECOND.to_owned()].into()));
+    assert_eq!(load.agent_id, format!("agent-{host}"));
+    assert_eq!(load.images, [WantedImage { name: SECOND.to_owned(), platform: None }].into());
     nodes.script.run_for(seconds(120));
     assert_eq!(nodes.launch(), [""; 0]);
     assert_eq!(nodes.end_killed(), [""; 0]);
@@ -121,6 +124,36 @@ fn a_slow_load_is_asked_for_again_and_a_failed_one_fails_the_deployment() {
     assert_eq!(nodes.end_killed().len(), 1);
 }
 
+/// A service of a project, whose container has these settings.
+fn of_project(image: &str, container: &Value) -> Value {
+    let mut service = with_data(image);
+    service["labels"][KEPT_CONTAINER] = json!(container.to_string());
+    let parameters = service["container"]["docker"]["parameters"].as_array_mut().expect("parameters");
+    parameters.push(json!({ "key": "platform", "value": "linux/arm64" }));
+    service
+}
+
+#[test]
+fn a_service_of_a_project_keeps_running_if_its_node_cannot_use_the_image_of_a_registry() {
+    let mut nodes = Nodes::running(&[of_project("postgres:16", &json!({ "hash": "1" }))]);
+    nodes.script.put(&[of_project("postgres:17", &json!({ "hash": "2" }))]);
+    let load = nodes.only_load();
+    let wanted = WantedImage { name: "postgres:17".to_owned(), platform: Some("linux/arm64".to_owned()) };
+    assert_eq!(load.images, [wanted].into());
+    nodes.answer_load(load, ImageLoadOutcome::Failed("built for arm64".to_owned()));
+    assert!(nodes.failure_of_web().is_some_and(|text| text.contains("built for arm64")));
+    assert_eq!(nodes.end_killed(), [""; 0]);
+}
+
+#[test]
+fn a_rollback_does_not_pull_a_name_that_may_mean_another_image_by_now() {
+    let mut nodes = Nodes::running(&[of_project("postgres:17", &json!({ "hash": "2" }))]);
+    let restored = json!({ "hash": "1", "restoredImage": { "id": "sha256:16" } });
+    nodes.script.put(&[of_project("postgres:16", &restored)]);
+    assert_eq!(nodes.take_loads(), []);
+    assert_eq!(nodes.end_killed().len(), 1);
+}
+
 #[test]
 fn the_load_for_a_superseded_version_does_not_count() {
     let mut nodes = Nodes::running(&[with_data(FIRST)]);
@@ -141,7 +174,7 @@ fn updates_that_need_no_load_do_not_wait() {
     nodes.script.put(&[stateless(SECOND, 1, &json!({}))]);
     assert_eq!(nodes.start_all().len(), 1);
     assert_eq!((nodes.end_killed().len(), nodes.take_loads()), (1, Vec::new()));
-    // The image stays the same, or comes from a registry.
+    // The image stays the same, or an app of Marathon takes it from a registry.
     for image in [FIRST, "postgres:17"] {
         let mut nodes = Nodes::running(&[with_data(FIRST)]);
         nodes.script.put(&[with_data(image)]);

@@ -10,7 +10,7 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::Receipt;
-use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
 use mesita_controllers::{InputsVerdict, RestoredService, kept_images, restored_services};
 use mesita_registry::core::{Standing, State};
 use mesita_registry::run::Registry;
@@ -47,11 +47,9 @@ async fn ask(operator: &dyn OperatorApi, agent_id: &str, inputs: ReleaseInputs) 
     }
 }
 
-/// Has an agent load images into its engine. A request without a project means that.
+/// Has an agent load images into its engine.
 pub(super) async fn load_images(operator: &dyn OperatorApi, load: &ImageLoad) -> ImageLoadOutcome {
-    let needed =
-        |image: &String| (image.clone(), ServiceInputs { image: image.clone(), ..Default::default() });
-    let inputs = ReleaseInputs { needed: load.images.iter().map(needed).collect(), ..Default::default() };
+    let inputs = ReleaseInputs { preloads: load.images.clone(), ..Default::default() };
     match ask(operator, &load.agent_id, inputs).await {
         Ok(missing) => {
             missing.by_service.into_values().next().map_or(ImageLoadOutcome::Loaded, ImageLoadOutcome::Failed)
@@ -82,7 +80,7 @@ pub(super) fn free_images(
         let _turn = order.lock().await;
         let state = registry.view();
         let kept_images = kept_images(state.service(), &project);
-        let inputs = ReleaseInputs { project: project.clone(), kept_images, needed: BTreeMap::new() };
+        let inputs = ReleaseInputs { project: project.clone(), kept_images, ..Default::default() };
         let asking = reachable_agents(&state, &project).into_iter().map(async |agent| {
             if let Err(problem) = ask(operator.as_ref(), &agent, inputs.clone()).await {
                 tracing::debug!(%problem, %agent, %project, "images of forgotten releases stay for now");
@@ -146,8 +144,12 @@ pub(super) async fn check_services(
         let needed: BTreeMap<_, _> =
             own.map(|(name, service)| (name.clone(), service.inputs.clone())).collect();
         if !needed.is_empty() {
-            let inputs =
-                ReleaseInputs { project: project.to_owned(), kept_images: kept_images.clone(), needed };
+            let inputs = ReleaseInputs {
+                project: project.to_owned(),
+                kept_images: kept_images.clone(),
+                needed,
+                ..Default::default()
+            };
             asking.push(async move {
                 let answer = ask(operator, &agent, inputs).await;
                 (agent, answer)
