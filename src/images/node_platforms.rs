@@ -61,7 +61,7 @@ fn choose<'a>(nodes: &'a [Processor], constraints: &[String], engine_architectur
 pub fn cross_build_remedy(platforms: &BTreeSet<String>) -> String {
     let platforms = listed(platforms);
     format!(
-        "nothing was changed. The nodes need images for {platforms}, so the base image must exist for that, and `RUN` needs an emulator here (Docker Desktop has one; on Linux, install qemu-user-static). Or deploy from a machine with that processor"
+        "no service was changed. The nodes need images for {platforms}, so the base image must exist for that, and `RUN` needs an emulator here (Docker Desktop has one; on Linux, install qemu-user-static). Or deploy from a machine with that processor"
     )
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn check_fits(image: &str, architectures: &BTreeSet<String>, nodes: &
         return Ok(());
     }
     let problem = format!(
-        "nothing was changed: the image {image} is built for {}, but the nodes run {}",
+        "no service was changed: the image {image} is built for {}, but the nodes run {}",
         listed(architectures),
         listed(nodes.iter().map(|node| &node.native))
     );
@@ -149,7 +149,7 @@ mod tests {
         let refusal = check("arm64", &nodes(&["x86_64", "x86_64"])).expect_err("no node fits");
         assert_eq!(
             refusal.message,
-            "nothing was changed: the image web is built for arm64, but the nodes run amd64"
+            "no service was changed: the image web is built for arm64, but the nodes run amd64"
         );
         assert!(check("arm64", &nodes(&["x86_64", "aarch64"])).is_ok());
         assert!(check("arm64", &[Processor::new("x86_64", ["aarch64"])]).is_ok());

@@ -22,10 +22,10 @@ use super::compose_apps::apps as apps_of_compose;
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
 use super::selection::select;
-use super::shipment::Shipment;
+use super::shipment::{ProjectSecrets, Shipment};
 use super::volumes::TemporaryVolumes;
 use super::workload::Workload;
-use super::{app_files, cluster_search, shipment};
+use super::{app_files, cluster_search};
 use crate::local::project_state::ProjectState;
 
 /// What the user has chosen to deploy.
@@ -293,9 +293,10 @@ impl Definitions {
             }
             return Ok(apps);
         };
-        if let Some(loaded) = &mut self.compose {
-            shipment::prepare_secrets(&mut loaded.project, archives, target).await?;
-        }
+        let secrets = match &mut self.compose {
+            Some(loaded) => ProjectSecrets::take(&mut loaded.project, archives, target)?,
+            None => ProjectSecrets::default(),
+        };
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
         let remote = if cluster_search::is_remote(target) { Some(archives) } else { None };
         let nodes = archives.processors().await?.unwrap_or_default();
@@ -307,6 +308,7 @@ impl Definitions {
         for warning in &shipment.finish() {
             reporter.warning(warning);
         }
+        secrets.store(target).await?;
         Ok(apps)
     }
 

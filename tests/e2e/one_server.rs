@@ -477,10 +477,14 @@ fn an_image_for_another_processor_is_refused_before_anything_stops() {
         assert!(said.contains(&format!("is built for {foreign}, {phrase} {}", node.native)), "{said}");
         assert!(said.contains(&format!("linux/{}", node.native)), "the remedy is missing: {said}");
     };
+    let with_secret = "services: { web: { secrets: [key] } }\nsecrets: { key: { file: ./key } }";
+    fs::write(team.checkout().join("compose.override.yaml"), with_secret).expect("written");
+    fs::write(team.checkout().join("key"), "first").expect("written");
     save_lone_service(&team, "1", &json!({}));
     team.run(&["deploy", "--build"]).expect("deployed");
     let stored = archives(&team.node.data);
     team.under_load(&[PUBLISHED], "1", |_| {
+        fs::write(team.checkout().join("key"), "second").expect("written");
         save_lone_service(&team, "2", &json!({ "platform": format!("linux/{foreign}"), "image": "foreign" }));
         assert_refused(&["deploy", "--build"], "but the nodes run");
         assert_eq!(archives(&team.node.data), stored, "nothing was sent");
@@ -496,6 +500,8 @@ fn an_image_for_another_processor_is_refused_before_anything_stops() {
         let app = json!({ "id": "/other", "args": ["/shop", "web"], "container": { "docker": { "image": "foreign" } } });
         fs::write(team.checkout().join("app.json"), app.to_string()).expect("written");
         assert_refused(&["deploy", "app.json"], "but this node runs");
+        let secret = team.run(&["secret", "show", "shop/key", "--reveal"]).expect("a secret");
+        assert_eq!(secret.trim(), "first", "the refused deploys have stored theirs");
     });
 
     // An image that was built for the nodes of another cluster is built again.

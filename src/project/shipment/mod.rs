@@ -34,7 +34,7 @@ use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pi
 use mesita_os::file_ranges::FileRanges;
 
 use self::mounts::{Delivery, DeployContext, Mount};
-pub(crate) use self::secrets::prepare_secrets;
+pub(crate) use self::secrets::ProjectSecrets;
 pub use self::secrets::secrets_for_store;
 use crate::cluster_search;
 use crate::local::project_state::ProjectState;

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use mesita_api::secrets::MAX_SECRET_BYTES;
+use mesita_api::secrets::{MAX_SECRET_BYTES, SecretValue};
 use mesita_client::Result;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
@@ -22,20 +22,36 @@ use mesita_images::archives::ClusterArchives;
 use super::deploy_context;
 use super::mounts::DeployContext;
 
-/// Puts the secrets that the services mount into the store of the cluster.
-///
-/// # Errors
-/// A secret cannot be read, or the store refuses it.
-pub(crate) async fn prepare_secrets(
-    project: &mut Project,
-    archives: &ClusterArchives,
-    target: &Target,
-) -> Result<()> {
-    for (name, content) in secrets_for_store(project, archives, target) {
-        let Some(value) = value_of(content)? else { continue };
-        store(&MarathonClient::new(target)?, &name, &value).await?;
+/// The values of the secrets that the services of a project mount, by their names in the store.
+#[derive(Default)]
+pub(crate) struct ProjectSecrets(BTreeMap<String, SecretValue>);
+
+impl ProjectSecrets {
+    /// Reads the values, and lets the services get them from the store.
+    ///
+    /// # Errors
+    /// A secret cannot be read.
+    pub(crate) fn take(project: &mut Project, archives: &ClusterArchives, target: &Target) -> Result<Self> {
+        let mut values = BTreeMap::new();
+        for (name, content) in secrets_for_store(project, archives, target) {
+            if let Some(value) = value_of(content)? {
+                values.insert(name, SecretValue::new(value));
+            }
+        }
+        Ok(Self(values))
     }
-    Ok(())
+
+    /// Puts the values into the store of the cluster. Each instance that starts from now on gets them, also one of the old
+    /// release. So this must follow the builds, which may fail.
+    ///
+    /// # Errors
+    /// The store refuses a value.
+    pub(crate) async fn store(&self, target: &Target) -> Result<()> {
+        for (name, value) in &self.0 {
+            store(&MarathonClient::new(target)?, name, value.bytes()).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Lets the services get their secrets from the store, except for those that stay in place. Returns what the store must contain.
@@ -76,7 +92,7 @@ fn fits_store(content: &FileContent) -> bool {
         FileContent::Text(text) => text.len() <= MAX_SECRET_BYTES,
         FileContent::File(path) => match is_small_file(path) {
             Ok(is_small) => is_small,
-            // The engine can mount what this user may not read. `prepare_secrets` reports the other errors.
+            // The engine can mount what this user may not read. `ProjectSecrets::take` reports the other errors.
             Err(error) => error.kind() != io::ErrorKind::PermissionDenied,
         },
     }
