@@ -9,7 +9,8 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollTimeout, poll};
 use nix::sys::signal::Signal;
 
-use super::protocol::{LauncherEvent, LauncherRequest, VERSION, read, write};
+use super::protocol::{LauncherEvent, LauncherRequest, Program, VERSION, write};
+use super::requests::{Arrival, Arrivals, read_arrivals};
 use super::tasks::Tasks;
 
 /// Why the launcher's wait ended.
@@ -73,26 +74,31 @@ fn work(
             }
         }
         if ready.request {
-            match read::<LauncherRequest>(socket) {
-                Ok(Some(request)) => handle_request(request, socket, tasks)?,
+            let Arrivals { launches, next } = read_arrivals(socket);
+            launch(launches, socket, tasks)?;
+            match next {
+                None => {}
+                Some(Arrival::Request(request)) => handle_request(request, socket, tasks)?,
                 // The agent has disconnected or was killed.
-                Ok(None) => return Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(()),
-                Err(error) => return Err(error),
+                Some(Arrival::Closed) => return Ok(()),
+                Some(Arrival::Unknown(error)) => return Err(error.into()),
+                Some(Arrival::Broken(error)) => return Err(error),
             }
         }
     }
 }
 
+fn launch(programs: Vec<Program>, socket: &mut UnixStream, tasks: &mut Tasks) -> io::Result<()> {
+    let ids: Vec<String> = programs.iter().map(|program| program.id.clone()).collect();
+    for (id, outcome) in ids.into_iter().zip(tasks.launch(programs)) {
+        write(socket, &LauncherEvent::of_launch(id, outcome))?;
+    }
+    Ok(())
+}
+
 fn handle_request(request: LauncherRequest, socket: &mut UnixStream, tasks: &mut Tasks) -> io::Result<()> {
     match request {
-        LauncherRequest::Launch(program) => {
-            let event = match tasks.launch(&program) {
-                Ok((pid, _)) => LauncherEvent::Started { id: program.id, pid },
-                Err(problem) => LauncherEvent::Failed { id: program.id, problem: problem.to_string() },
-            };
-            write(socket, &event)?;
-        }
+        LauncherRequest::Launch(program) => launch(vec![*program], socket, tasks)?,
         LauncherRequest::Signal { id, kill } => {
             tasks.signal(&id, if kill { Signal::SIGKILL } else { Signal::SIGTERM });
         }

@@ -21,6 +21,7 @@ pub(super) mod protocol;
 mod pump;
 mod records;
 mod remains;
+mod requests;
 mod tasks;
 mod terminal;
 pub(super) mod thread;

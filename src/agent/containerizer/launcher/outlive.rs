@@ -25,9 +25,10 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 
-use super::protocol::{LauncherEvent, LauncherRequest, Program, VERSION, read_frame, write};
+use super::protocol::{LauncherEvent, LauncherRequest, Program, VERSION, write};
 use super::records::{ExitRecord, ProcessRecord, Records};
 use super::remains;
+use super::requests::{Arrival, Arrivals, read_arrivals};
 use super::tasks::{END_CHECK_INTERVAL_MS, Tasks};
 
 /// Name of the socket in the directory.
@@ -205,7 +206,7 @@ impl Server {
             if ready.children || self.tasks.has_ending() {
                 self.on_signals();
             }
-            if ready.agent && self.read_request() {
+            if ready.agent && self.read_requests() {
                 return Ok(());
             }
             if ready.connection {
@@ -296,31 +297,30 @@ impl Server {
         }
     }
 
-    /// Reads and handles one request of the agent. Returns whether the launcher must end.
-    fn read_request(&mut self) -> bool {
+    /// Reads and handles requests of the agent. Returns whether the launcher must end.
+    fn read_requests(&mut self) -> bool {
         let Some(agent) = &mut self.agent else { return false };
-        let Ok(Some(frame)) = read_frame(agent) else {
-            self.agent = None;
-            // The next agent may have other limits and another control group, as after a first start by hand.
-            self.settings.idle_timeout = Duration::ZERO;
-            return false;
-        };
-        match serde_json::from_slice(&frame) {
-            Ok(request) => self.handle_request(request),
-            Err(error) => {
-                // The agent has a later version.
-                self.send(&LauncherEvent::Unknown { problem: error.to_string() });
-                false
+        let Arrivals { launches, next } = read_arrivals(agent);
+        self.launch(launches);
+        match next {
+            None => {}
+            Some(Arrival::Request(request)) => return self.handle_request(request),
+            // The agent has a later version.
+            Some(Arrival::Unknown(error)) => {
+                self.send(&LauncherEvent::Unknown { problem: error.to_string() })
+            }
+            Some(Arrival::Closed | Arrival::Broken(_)) => {
+                self.agent = None;
+                // The next agent may have other limits and another control group, as after a first start by hand.
+                self.settings.idle_timeout = Duration::ZERO;
             }
         }
+        false
     }
 
     fn handle_request(&mut self, request: LauncherRequest) -> bool {
         match request {
-            LauncherRequest::Launch(program) => {
-                let event = self.launch(*program);
-                self.send(&event);
-            }
+            LauncherRequest::Launch(program) => self.launch(vec![*program]),
             LauncherRequest::Signal { id, kill } => {
                 self.tasks.signal(&id, if kill { Signal::SIGKILL } else { Signal::SIGTERM });
             }
@@ -344,30 +344,48 @@ impl Server {
         false
     }
 
-    fn launch(&mut self, program: Program) -> LauncherEvent {
-        let Program { id, sandbox, .. } = &program;
-        let is_known = self.live.entries().iter().any(|task| &task.id == id)
-            || self.exits.entries().iter().any(|ended| &ended.id == id);
-        if is_known {
-            return LauncherEvent::Failed {
-                id: program.id,
-                problem: "a task with this id was started before".to_owned(),
-            };
-        }
-        let (id, sandbox, boot) = (id.clone(), sandbox.clone(), self.boot.clone());
-        let record = ProcessRecord { id: id.clone(), pid: 0, start: 0, boot, sandbox };
-        // Record the task before starting it: if this launcher dies, the next one must find the task's processes.
-        log_failure("recording the running tasks", self.live.add(record.clone()));
-        let event = match self.tasks.launch(&program) {
-            Ok((pid, start)) => {
-                let record = ProcessRecord { pid: i32::try_from(pid).unwrap_or(0), start, ..record };
-                log_failure("recording the running tasks", self.live.add(record));
-                LauncherEvent::Started { id: id.clone(), pid }
+    fn launch(&mut self, programs: Vec<Program>) {
+        let mut new_programs = Vec::new();
+        let mut records = Vec::new();
+        let mut repeated_ids = Vec::new();
+        for program in programs {
+            let id = program.id.clone();
+            let is_known = self.live.entries().iter().any(|task| task.id == id)
+                || self.exits.entries().iter().any(|ended| ended.id == id);
+            if is_known {
+                repeated_ids.push(id);
+                continue;
             }
-            Err(problem) => LauncherEvent::Failed { id: id.clone(), problem: problem.to_string() },
-        };
-        log_failure("recording the running tasks", self.live.remove(|task| task.id == id && task.pid == 0));
-        event
+            let record = ProcessRecord {
+                id,
+                pid: 0,
+                start: 0,
+                boot: self.boot.clone(),
+                sandbox: program.sandbox.clone(),
+            };
+            // Record the task before starting it: if this launcher dies, the next one must find the task's processes.
+            log_failure("recording the running tasks", self.live.add(record.clone()));
+            records.push(record);
+            new_programs.push(program);
+        }
+        for (record, outcome) in records.into_iter().zip(self.tasks.launch(new_programs)) {
+            let id = record.id.clone();
+            if let Ok(first) = &outcome {
+                let record = ProcessRecord { pid: first.pid.cast_signed(), start: first.start, ..record };
+                log_failure("recording the running tasks", self.live.add(record));
+            }
+            log_failure(
+                "recording the running tasks",
+                self.live.remove(|task| task.id == id && task.pid == 0),
+            );
+            self.send(&LauncherEvent::of_launch(id, outcome));
+        }
+        for id in repeated_ids {
+            self.send(&LauncherEvent::Failed {
+                id,
+                problem: "a task with this id was started before".to_owned(),
+            });
+        }
     }
 
     /// Records processes that left the process groups of their tasks, and deletes records of ended ones.

@@ -5,32 +5,33 @@
 //! sandbox that each process of a task has in its environment ([`SANDBOX_VARIABLES`]).
 
 mod rest;
+mod spawn;
+mod spawn_threads;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::ExitStatusExt;
+use std::process::Child;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Mono};
 use mesita_os::cgroup::{Control, TaskGroup, TaskGroups};
-use mesita_os::terminal::{WindowSize, start_on};
-use mesita_os::users::{self, Account};
-use mesita_os::{child, ended, pidfd, private_socket, processes};
+use mesita_os::terminal::WindowSize;
+use mesita_os::{child, ended, private_socket, processes};
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
 use self::rest::KnownProcesses;
+use self::spawn::{FirstProcess, SpawnError, Spawner};
+use self::spawn_threads::SpawnThreads;
 use super::protocol::Program;
-use super::pump::{Copied, Output, Pump};
+use super::pump::Copied;
 use super::records::ExitRecord;
 use super::terminal::Terminal;
-use crate::containerizer::sandbox::OpenSandbox;
 
 /// Environment variables that name the sandbox in the processes of a task. The first one that a process has counts:
 /// tasks of a group have only the second one (Mesos default executor).
@@ -50,27 +51,6 @@ const END_TIMEOUT: Duration = Duration::from_secs(60);
 /// Stands for the unknown wait status of a child that other code in this process has reaped. Decodes to neither an
 /// exit code nor a signal.
 const LOST_STATUS: i32 = 0x7f;
-
-/// Why the first process of a task has not started.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SpawnError {
-    #[error(transparent)]
-    InvalidLimits(io::Error),
-    #[error("the sandbox {sandbox} cannot be opened: {error}")]
-    Sandbox { sandbox: String, error: io::Error },
-    #[error("its output cannot be kept in {sandbox}: {error}")]
-    Output { sandbox: String, error: io::Error },
-    #[error("its control group cannot be made: {error}")]
-    ControlGroup { error: io::Error },
-    #[error("the agent may not raise the limits in 'rlimit_info' that far")]
-    LimitsTooHigh,
-    #[error("the command {file:?} was not found; give its path, or set PATH in the task's environment")]
-    NotFound { file: String },
-    #[error("the command {file:?} cannot be executed by the task's user; check its mode and owner")]
-    NotExecutable { file: String },
-    #[error("the command {file:?} cannot be started: {error}")]
-    Exec { file: String, error: io::Error },
-}
 
 /// Finds every process whose environment names one of these sandboxes.
 pub(super) fn find_by_sandbox(sandboxes: &BTreeSet<String>) -> Vec<i32> {
@@ -140,9 +120,8 @@ pub(super) struct Tasks {
     ending: Vec<EndingTask>,
     clock: SystemClock,
     parent: Parent,
-    groups: TaskGroups,
-    /// None before the first task.
-    pump: Option<Pump>,
+    spawner: Arc<Spawner>,
+    threads: SpawnThreads,
 }
 
 impl Tasks {
@@ -157,13 +136,19 @@ impl Tasks {
     }
 
     fn new(parent: Parent, groups: TaskGroups) -> Self {
-        let clock = SystemClock::new();
-        Self { running: BTreeMap::new(), ending: Vec::new(), clock, parent, groups, pump: None }
+        Self {
+            running: BTreeMap::new(),
+            ending: Vec::new(),
+            clock: SystemClock::new(),
+            parent,
+            spawner: Arc::new(Spawner::new(parent, groups)),
+            threads: SpawnThreads::default(),
+        }
     }
 
     /// The control groups that contain those of the tasks.
     pub(super) fn groups(&self) -> &TaskGroups {
-        &self.groups
+        &self.spawner.groups
     }
 
     /// Names of the resource limits that the launcher cannot enforce on this host.
@@ -173,7 +158,7 @@ impl Tasks {
             Control::Memory => "mem",
             Control::Processes => "number of processes",
         };
-        self.groups.lack().into_iter().map(|control| words(control).to_owned()).collect()
+        self.groups().lack().into_iter().map(|control| words(control).to_owned()).collect()
     }
 
     /// For each task the descriptor that becomes readable when the task ends, or `None` if it has no descriptor.
@@ -192,70 +177,18 @@ impl Tasks {
         !self.ending.is_empty()
     }
 
-    /// Starts a task. Returns the id and the start time of its first process.
-    pub(super) fn launch(&mut self, program: &Program) -> Result<(u32, u64), SpawnError> {
-        let mut command = Command::new(&program.file);
-        if let Some((first, rest)) = program.argv.split_first() {
-            command.arg0(first).args(rest);
+    /// Starts tasks, several at a time. Returns the first process of each, in the same order.
+    ///
+    /// This returns only when all have started or failed, so [`Tasks::reap`] never meets a child that it does not know yet.
+    pub(super) fn launch(&mut self, programs: Vec<Program>) -> Vec<Result<FirstProcess, SpawnError>> {
+        let mut outcomes = Vec::new();
+        for spawned in self.threads.spawn_all(&self.spawner, programs) {
+            outcomes.push(spawned.map(|(first, task)| {
+                self.running.insert(first.pid.cast_signed(), task);
+                first
+            }));
         }
-        child::limit_resources(&mut command, &program.rlimits).map_err(SpawnError::InvalidLimits)?;
-        command.env_clear().envs(program.environment.iter().map(|(name, value)| (name, value)));
-        let directory = OpenSandbox::open(Path::new(&program.sandbox))
-            .map_err(|error| SpawnError::Sandbox { sandbox: program.sandbox.clone(), error })?;
-        command.current_dir(directory.path());
-        let account = program.account.map(|(uid, gid)| Account { uid, gid });
-        let account = account.filter(|account| *account != users::own());
-        let (copied, terminal) = self
-            .connect_streams(&mut command, program, account)
-            .map_err(|error| SpawnError::Output { sandbox: program.sandbox.clone(), error })?;
-        let no_group = |error| SpawnError::ControlGroup { error };
-        let group = self.groups.add(&program.id, &program.limits).map_err(no_group)?;
-        let entrances =
-            group.as_ref().map_or_else(|| Ok(Vec::new()), TaskGroup::entrances).map_err(no_group)?;
-        child::begin_clean_and_die_with_us(&mut command, entrances, account);
-        let spawned = command.spawn();
-        if spawned.is_err() {
-            // Remove the unused control group. If that fails, it is removed with the launcher's own groups.
-            group.as_ref().map(TaskGroup::end);
-        }
-        let child = spawned.map_err(|error| match error.raw_os_error() {
-            Some(nix::libc::EPERM) if !program.rlimits.is_empty() => SpawnError::LimitsTooHigh,
-            _ => explain(program, error),
-        })?;
-        let pid = child.id();
-        let first = i32::try_from(pid).unwrap_or(0);
-        // The process exists, at least as a zombie, because it is not reaped yet.
-        let start = processes::look(first).map_or(0, |process| process.start);
-        let descriptor = if self.parent == Parent::Thread { pidfd::open(first).ok() } else { None };
-        let (id, sandbox) = (program.id.clone(), program.sandbox.clone());
-        let known = KnownProcesses::default();
-        let task = Task { id, sandbox, start, descriptor, group, known, copied, terminal, _child: child };
-        self.running.insert(first, task);
-        Ok((pid, start))
-    }
-
-    /// Gives a new task its input and output: pipes, or a terminal.
-    fn connect_streams(
-        &mut self,
-        command: &mut Command,
-        program: &Program,
-        account: Option<Account>,
-    ) -> io::Result<(Copied, Option<Terminal>)> {
-        let sandbox = Path::new(&program.sandbox);
-        if let Some(size) = program.terminal {
-            let (terminal, programs, copied) = Terminal::open(sandbox, account, program.rotation, size)?;
-            // The new session is a process group, too.
-            start_on(command, &programs)?;
-            return Ok((copied, Some(terminal)));
-        }
-        let pump = match self.pump.take() {
-            Some(pump) => pump,
-            None => Pump::start()?,
-        };
-        let Output { stdout, stderr, copied } =
-            self.pump.insert(pump).add(sandbox, account, program.rotation)?;
-        command.process_group(0).stdin(Stdio::null()).stdout(stdout).stderr(stderr);
-        Ok((copied, None))
+        outcomes
     }
 
     /// Connects an agent that listens under this name to the terminal of a task. If the task has ended, the connection
@@ -398,7 +331,7 @@ impl Tasks {
         }
         // Health checks of a task are children of the agent, and may still run after a kill -9 of the agent.
         kill_by_sandbox(&sandboxes);
-        self.groups.end();
+        self.groups().end();
         self.running.values().for_each(|task| task.copied.wait());
         self.ending.drain(..).for_each(|ending| ending.task.copied.wait());
         self.running.clear();
@@ -440,16 +373,6 @@ fn kill_all_children() {
         if left.is_empty() || waitpid(None, None).is_err() {
             return;
         }
-    }
-}
-
-/// Explains to the user why a program did not start.
-fn explain(program: &Program, error: io::Error) -> SpawnError {
-    let file = program.file.clone();
-    match error.kind() {
-        io::ErrorKind::NotFound => SpawnError::NotFound { file },
-        io::ErrorKind::PermissionDenied => SpawnError::NotExecutable { file },
-        _ => SpawnError::Exec { file, error },
     }
 }
 

@@ -58,20 +58,16 @@ mod tests {
 
     /// A launcher, and the agent's end of its socket.
     fn launcher() -> (JoinHandle<()>, UnixStream) {
-        let (mut own, other) = UnixStream::pair().expect("sockets");
-        own.set_read_timeout(Some(Duration::from_secs(30))).expect("set");
-        let thread = start(other).expect("a thread");
-        assert!(matches!(read(&mut own), Ok(Some(LauncherEvent::Hello { .. }))));
-        (thread, own)
+        launcher_after(&[])
     }
 
-    /// Launches a shell command in a sandbox. Returns the id of its process.
-    fn launch(agent: &mut UnixStream, id: &str, sandbox: &Path, command: &str) -> i32 {
+    /// A shell command in a sandbox.
+    fn shell(id: &str, sandbox: &Path, command: &str) -> Program {
         for log in ["stdout", "stderr"] {
             std::fs::write(sandbox.join(log), "").expect("written");
         }
         let sandbox = sandbox.display().to_string();
-        let program = Program {
+        Program {
             id: id.to_owned(),
             file: "/bin/sh".to_owned(),
             argv: ["sh", "-c", command].map(str::to_owned).to_vec(),
@@ -85,7 +81,12 @@ mod tests {
             rotation: crate::containerizer::Rotation::default(),
             terminal: None,
             rlimits: Vec::new(),
-        };
+        }
+    }
+
+    /// Launches a shell command in a sandbox. Returns the id of its process.
+    fn launch(agent: &mut UnixStream, id: &str, sandbox: &Path, command: &str) -> i32 {
+        let program = shell(id, sandbox, command);
         write(agent, &LauncherRequest::Launch(Box::new(program))).expect("sent");
         match read(agent) {
             Ok(Some(LauncherEvent::Started { pid, .. })) => i32::try_from(pid).expect("an id"),
@@ -141,6 +142,70 @@ mod tests {
         assert_eq!(other.wait().expect("ours").code(), Some(9), "nobody asked about it");
         drop(agent);
         thread.join().expect("it ends with its agent");
+    }
+
+    /// Starts a launcher for which these requests wait already.
+    fn launcher_after(requests: &[LauncherRequest]) -> (JoinHandle<()>, UnixStream) {
+        let (mut own, other) = UnixStream::pair().expect("sockets");
+        own.set_read_timeout(Some(Duration::from_secs(30))).expect("set");
+        requests.iter().for_each(|request| write(&mut own, request).expect("sent"));
+        let thread = start(other).expect("a thread");
+        assert!(matches!(read(&mut own), Ok(Some(LauncherEvent::Hello { .. }))));
+        (thread, own)
+    }
+
+    #[test]
+    fn tasks_that_start_together_get_their_own_answers_and_output_and_keep_running() {
+        let folders: Vec<_> = (0..9).map(|_| tempfile::tempdir().expect("a directory")).collect();
+        let mut requests = Vec::new();
+        for (number, folder) in folders.iter().enumerate() {
+            let script = format!("echo $$; until [ -e gate ]; do sleep 0.05; done; exit {number}");
+            let mut program = shell(&number.to_string(), folder.path(), &script);
+            if number == 4 {
+                program.file = "/no/such/shell".to_owned();
+            }
+            requests.push(LauncherRequest::Launch(Box::new(program)));
+        }
+        let (thread, mut agent) = launcher_after(&requests);
+        let mut started = Vec::new();
+        for number in 0..9 {
+            match read(&mut agent).expect("an event").expect("an answer") {
+                LauncherEvent::Started { id, pid } if id == number.to_string() => started.push((number, pid)),
+                LauncherEvent::Failed { id, problem } if id == "4" && number == 4 => {
+                    assert!(problem.contains("was not found"), "{problem}");
+                }
+                other => panic!("{other:?} answers the launch {number}"),
+            }
+        }
+        assert_eq!(started.len(), 8);
+        for (number, pid) in started {
+            let sandbox = folders[usize::try_from(number).expect("an index")].path();
+            std::fs::write(sandbox.join("gate"), "").expect("written");
+            assert_eq!(end(&mut agent), (number.to_string(), (Some(number), None)));
+            assert_eq!(std::fs::read_to_string(sandbox.join("stdout")).expect("a log"), format!("{pid}\n"));
+        }
+        drop(agent);
+        thread.join().expect("it ends with its agent");
+    }
+
+    #[test]
+    fn a_signal_reaches_a_task_whose_launch_has_arrived_with_it() {
+        let folders = [0, 1].map(|_| tempfile::tempdir().expect("a directory"));
+        let sleeper =
+            |id: &str, sandbox| LauncherRequest::Launch(Box::new(shell(id, sandbox, "exec sleep 1000")));
+        let (thread, mut agent) = launcher_after(&[
+            sleeper("stays", folders[0].path()),
+            sleeper("killed", folders[1].path()),
+            LauncherRequest::Signal { id: "killed".to_owned(), kill: true },
+        ]);
+        for _ in 0..2 {
+            assert!(matches!(read(&mut agent), Ok(Some(LauncherEvent::Started { .. }))));
+        }
+        assert_eq!(end(&mut agent), ("killed".to_owned(), (None, Some(9))));
+        until(|| count(folders[0].path()) == 1);
+        drop(agent);
+        thread.join().expect("it ends with its agent");
+        assert_eq!(count(folders[0].path()), 0);
     }
 
     #[test]

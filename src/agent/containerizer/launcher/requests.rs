@@ -1,0 +1,113 @@
+//! Reads the requests of the agent. Launches that wait in a row are read together, so that they can start at the same time.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+use super::protocol::{LauncherRequest, Program, read_frame};
+
+/// Most launches that are read together. Until they have started, the launcher reports no end and sends no signal.
+const MAX_LAUNCHES: usize = 32;
+
+/// What the agent has sent, in its order.
+#[derive(Debug)]
+pub(super) struct Arrivals {
+    pub(super) launches: Vec<Program>,
+    /// What follows the launches, if that has arrived.
+    pub(super) next: Option<Arrival>,
+}
+
+/// A frame, or the end of the connection.
+#[derive(Debug)]
+pub(super) enum Arrival {
+    Request(LauncherRequest),
+    /// A request that this version does not know.
+    Unknown(serde_json::Error),
+    Closed,
+    Broken(io::Error),
+}
+
+/// Waits for a request. After a launch, it also reads what has arrived already.
+pub(super) fn read_arrivals(agent: &mut UnixStream) -> Arrivals {
+    let mut launches = Vec::new();
+    loop {
+        match read_one(agent) {
+            Arrival::Request(LauncherRequest::Launch(program)) => launches.push(*program),
+            other => return Arrivals { launches, next: Some(other) },
+        }
+        if launches.len() == MAX_LAUNCHES || !is_readable(agent) {
+            return Arrivals { launches, next: None };
+        }
+    }
+}
+
+fn read_one(agent: &mut UnixStream) -> Arrival {
+    match read_frame(agent) {
+        Ok(Some(frame)) => serde_json::from_slice(&frame).map_or_else(Arrival::Unknown, Arrival::Request),
+        Ok(None) => Arrival::Closed,
+        Err(error) => Arrival::Broken(error),
+    }
+}
+
+/// After an error, the launcher's own wait finds the next request.
+fn is_readable(agent: &UnixStream) -> bool {
+    poll(&mut [PollFd::new(agent.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::containerizer::launcher::protocol::{encode, write};
+
+    fn send_launches(agent: &mut UnixStream, count: usize) {
+        for id in 0..count {
+            let program = json!({ "id": id.to_string(), "file": "true", "argv": [], "environment": [], "sandbox": "/" });
+            write(agent, &json!({ "Launch": program })).expect("sent");
+        }
+    }
+
+    #[test]
+    fn a_signal_does_not_overtake_a_launch_and_no_launch_overtakes_it() {
+        let (mut agent, mut launcher) = UnixStream::pair().expect("sockets");
+        send_launches(&mut agent, 2);
+        write(&mut agent, &LauncherRequest::Signal { id: "1".to_owned(), kill: true }).expect("sent");
+        send_launches(&mut agent, 1);
+        let Arrivals { launches, next } = read_arrivals(&mut launcher);
+        assert_eq!(Vec::from_iter(launches.iter().map(|program| &program.id)), ["0", "1"]);
+        assert!(matches!(next, Some(Arrival::Request(LauncherRequest::Signal { .. }))), "{next:?}");
+        let Arrivals { launches, next } = read_arrivals(&mut launcher);
+        assert!(launches.len() == 1 && next.is_none(), "it must not wait for more: {next:?}");
+    }
+
+    #[test]
+    fn a_long_row_of_launches_leaves_time_for_other_work() {
+        let (mut agent, mut launcher) = UnixStream::pair().expect("sockets");
+        send_launches(&mut agent, MAX_LAUNCHES + 1);
+        assert_eq!(read_arrivals(&mut launcher).launches.len(), MAX_LAUNCHES);
+        assert_eq!(read_arrivals(&mut launcher).launches.len(), 1);
+    }
+
+    #[test]
+    fn launches_are_kept_whatever_follows_them() {
+        let after_a_launch = |bytes: &[u8]| {
+            let (mut agent, mut launcher) = UnixStream::pair().expect("sockets");
+            send_launches(&mut agent, 1);
+            agent.write_all(bytes).expect("sent");
+            // A child that another test has just forked may still have this descriptor.
+            agent.shutdown(std::net::Shutdown::Write).expect("closed");
+            let Arrivals { launches, next } = read_arrivals(&mut launcher);
+            assert_eq!(launches.len(), 1);
+            next.expect("more has arrived")
+        };
+        let unknown = encode(&json!("Migrate")).expect("a frame");
+        assert!(matches!(after_a_launch(&[]), Arrival::Closed));
+        assert!(matches!(after_a_launch(&unknown), Arrival::Unknown(_)));
+        assert!(matches!(after_a_launch(&unknown[..6]), Arrival::Broken(_)));
+    }
+}
