@@ -1,5 +1,6 @@
 //! Measures `mesita volume move` between two nodes on this machine, beside `tar` through a TCP pipe, and backups beside
-//! `tar | zstd | age`. With the argument `backups`, it measures only those.
+//! `tar | zstd | age`. With the argument `backups`, it measures only those. `large` adds volumes of 4 and 10 GiB,
+//! and files that come from the disk.
 //!
 //! Both begin with the same page cache, end when the copy is on the disk, and take turns. The move also encrypts and verifies the data, and stops and starts
 //! a service. `scripts/bench.sh` runs it. Compare the ratios, not the times. This is not a test.
@@ -27,12 +28,9 @@ use support::{header, median, now, row};
 /// Copies of each kind.
 const ROUNDS: usize = 3;
 /// The number of files in a volume, their size in KiB, and where they are when a copy begins.
-const VOLUMES: [(usize, usize, Cache); 4] = [
-    (4, 256 << 10, Cache::Warm),
-    (16, 256 << 10, Cache::Cold),
-    (50_000, 8, Cache::Warm),
-    (50_000, 8, Cache::Cold),
-];
+const VOLUMES: [(usize, usize, Cache); 2] = [(4, 256 << 10, Cache::Warm), (50_000, 8, Cache::Warm)];
+/// Those that the argument `large` adds.
+const LARGE_VOLUMES: [(usize, usize, Cache); 2] = [(16, 256 << 10, Cache::Cold), (50_000, 8, Cache::Cold)];
 
 /// Whether the page cache has the files. Each copy sets that up, because some machines evict them within seconds.
 #[derive(Clone, Copy)]
@@ -222,16 +220,21 @@ fn main() -> std::process::ExitCode {
 }
 
 fn measure_all() {
+    let is_large = std::env::args().any(|argument| argument == "large");
     header();
     if on_path("age") && on_path("zstd") {
-        [4, 40].into_iter().for_each(measure_backup);
+        measure_backup(4);
+        if is_large {
+            measure_backup(40);
+        }
     } else {
         support::skip("backup and restore", "age or zstd is not on PATH");
     }
     if std::env::args().any(|argument| argument == "backups") {
         return;
     }
-    for (files, kibibytes, cache) in VOLUMES {
+    let large: &[_] = if is_large { &LARGE_VOLUMES } else { &[] };
+    for &(files, kibibytes, cache) in VOLUMES.iter().chain(large) {
         let rounds: Vec<_> = (0..ROUNDS).map(|_| measure(files, kibibytes, cache)).collect();
         let (floor, ours) = (
             median(rounds.iter().map(|one| one.0).collect()),

@@ -1,5 +1,5 @@
 //! Measures a project in a test on the stack `testdata/compose-stacks/notes`: its start, its reset, and its links. Then
-//! `exploration` explores the stack `market`; the argument `exploration` chooses that alone.
+//! `exploration` explores the stack `market`; the argument `notes` or `exploration` chooses one part.
 //!
 //! `scripts/bench.sh` runs it. Docker Compose v5 and mesita take turns in one run. This is not a test.
 
@@ -104,7 +104,9 @@ fn measure_all() {
     if std::env::args().all(|argument| argument != "exploration") {
         measure_notes();
     }
-    exploration::measure();
+    if std::env::args().all(|argument| argument != "notes") {
+        exploration::measure();
+    }
 }
 
 fn measure_notes() {

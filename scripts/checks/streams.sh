@@ -1,6 +1,10 @@
 #!/usr/bin/env bash
 # Opens the event streams of STREAMS frameworks (1,000) and of as many operators, ten of each never read. Prints their cost:
-# the memory of the cluster, and the latency for other clients with and without them. Optimised, as users run it.
+# the memory of the cluster, and the latency for other clients with and without them. MESITA_BIN names the program; the
+# default is built as for the packages.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-MESITA_STREAMS=${1:-1000} exec cargo test --locked --profile dist --test e2e -- --nocapture many_streams::
+[ -n "${MESITA_BIN:-}" ] || cargo build --locked --profile dist -p mesita
+MESITA_TEST_BIN=$(realpath -e "${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/dist/mesita}")
+export MESITA_TEST_BIN
+MESITA_STREAMS=${1:-1000} exec cargo test --locked --test e2e -- --nocapture many_streams::

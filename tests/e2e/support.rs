@@ -72,7 +72,9 @@ pub(crate) fn give_token(data: &Path) {
 
 /// The built program.
 pub(crate) fn program() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_mesita"));
+    // A test that measures can get an optimised program.
+    let built = env!("CARGO_BIN_EXE_mesita");
+    let mut command = Command::new(std::env::var_os("MESITA_TEST_BIN").unwrap_or_else(|| built.into()));
     // MESITA_TEST_LOG=mesita=debug shows what happened in a test that failed.
     let log = std::env::var("MESITA_TEST_LOG").unwrap_or_else(|_| "warn".to_owned());
     command.env_remove("MESITA_ADDR").env_remove("XDG_RUNTIME_DIR").env("MESITA_LOG", log);
