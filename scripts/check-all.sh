@@ -53,8 +53,10 @@ check chaos 'root ip nft' scripts/checks/chaos.sh
 # The program on one machine.
 packaging='cargo python3 javac dpkg-deb rpmbuild readelf strip micromamba'
 # Later checks use the packages of the first one.
-packages="[ -e $results/packages ] || scripts/release.sh $results/packages"
-check packages "$packaging" "rm -rf $results/packages; scripts/release.sh $results/packages"
+# The folder gets its name only when it is complete.
+make_packages="rm -rf $results/packages{,.new} && scripts/release.sh $results/packages.new && mv $results/packages{.new,}"
+packages="[ -e $results/packages ] || { $make_packages; }"
+check packages "$packaging" "$make_packages"
 check oldest-glibc "$packaging root ip curl jq" "$packages; scripts/checks/oldest-glibc.sh $results/packages"
 check spark 'mesita javac jq' scripts/labs/spark.sh
 check explore 'mesita curl image=busybox' 'scripts/labs/explore.sh 1'
