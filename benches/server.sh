@@ -5,7 +5,8 @@
 #   rest     the processor time of a node whose services only answer their health checks
 #
 # Each machine has a network namespace and an engine of its own; scripts/lib/hosts.sh explains IMAGE_STORE. MESITA_BIN names the
-# program, and MESITA_PREVIOUS another one to measure beside it. docs/benchmarks.md has the method. This is not a test.
+# program, and MESITA_PREVIOUS another one to measure beside it at rest; 0.2.0 sends no image to a single node.
+# docs/benchmarks.md has the method. This is not a test.
 set -euo pipefail
 shopt -s inherit_errexit
 export LC_ALL=C
@@ -121,7 +122,7 @@ measure_deploy() {
     make_shop
     for version in $(seq 0 "$ROUNDS"); do
         timed build.seconds build_version "$version"
-        for server in plain "${!programs[@]}"; do
+        for server in plain ours; do
             sync
             before=$(sent_bytes)
             timed "$server.seconds" deliver "$server" "$version"
@@ -131,14 +132,12 @@ measure_deploy() {
         [ "$version" -gt 0 ] || rm "$work"/*.{seconds,megabytes}
     done
     row "build of the change" "" "$(median build.seconds) s" "" ""
-    for server in "${!programs[@]}"; do
-        floor=$(median plain.seconds)
-        ours=$(median "$server.seconds")
-        row "$server: from the built image until it answers" "$floor s (ssh and Compose)" "$ours s" "$(calculate "$ours / $floor")×" \
-            "≤ $(calculate "$(median start.seconds) + 2") s"
-        row "$server: sent" "$(median plain.megabytes) MB" "$(median "$server.megabytes") MB" "" "≤ 5 MB"
-        quietly from_laptop "$server" down
-    done
+    floor=$(median plain.seconds)
+    ours=$(median ours.seconds)
+    row "from the built image until it answers" "$floor s (ssh and Compose)" "$ours s" "$(calculate "$ours / $floor")×" \
+        "≤ $(calculate "$(median start.seconds) + 2") s"
+    row "sent" "$(median plain.megabytes) MB" "$(median ours.megabytes) MB" "" "≤ 5 MB"
+    quietly from_laptop ours down
 }
 
 # ticks SERVER PROGRAM: the user and system time of the server's processes that run this program.
