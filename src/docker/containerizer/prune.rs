@@ -1,4 +1,4 @@
-//! Removes what a project no longer needs: first its containers, then its networks, volumes and images, each all at once.
+//! Removes what a project no longer needs: first its containers, then its networks and volumes, each all at once.
 
 use std::collections::BTreeSet;
 
@@ -44,40 +44,17 @@ impl Shared {
             Some(format!("the container {} still runs: {problem}", found.name))
         });
         let still_running: Vec<String> = join_all(stops).await.into_iter().flatten().collect();
-        let mut pruned = Box::pin(self.remove_all(client, request, &containers)).await?;
+        let mut pruned = Box::pin(prune(client, request, &containers, &self.config.owner)).await?;
         pruned.problems.extend(still_running.into_iter().chain(unnamed));
         pruned.problems.extend(self.hooks.take_failures(request));
+        // The releases end with their project.
+        if request.networks
+            && request.kept.is_empty()
+            && let Err(problem) = self.free_all_images(&request.project).await
+        {
+            pruned.problems.push(format!("the images of earlier releases stay: {problem}"));
+        }
         Ok(pruned)
-    }
-
-    /// Removes these containers, and then what they have used.
-    async fn remove_all(
-        &self,
-        client: &Docker,
-        request: &Prune,
-        containers: &[ProjectContainer],
-    ) -> Result<Pruned, EngineError> {
-        let mut problems = remove_containers(client, containers).await;
-        let (of_networks, of_volumes, of_images) = tokio::join!(
-            remove_networks(client, request, &self.config.owner),
-            remove_volumes(client, request, containers),
-            self.free_images_of_ended_project(request),
-        );
-        let mut pruned = of_volumes?;
-        problems.extend(of_networks?);
-        problems.append(&mut pruned.problems);
-        if let Err(problem) = of_images {
-            problems.push(format!("the images of earlier releases stay: {problem}"));
-        }
-        Ok(Pruned { problems, ..pruned })
-    }
-
-    /// The releases end with their project.
-    async fn free_images_of_ended_project(&self, request: &Prune) -> Result<(), EngineError> {
-        if request.networks && request.kept.is_empty() {
-            self.free_all_images(&request.project).await?;
-        }
-        Ok(())
     }
 
     /// Gives their names back to the containers that have outlived their successors, as in a rollback. Returns the problems.
@@ -118,8 +95,13 @@ fn is_obsolete(found: &ProjectContainer, request: &Prune) -> bool {
         || found.is_kept() && is_set_aside(&found.name, &found.id)
 }
 
-/// Returns why containers stay.
-async fn remove_containers(client: &Docker, containers: &[ProjectContainer]) -> Vec<String> {
+/// Removes these containers, and then the networks and volumes. `node` is the one that asks.
+async fn prune(
+    client: &Docker,
+    request: &Prune,
+    containers: &[ProjectContainer],
+    node: &DataOwner,
+) -> Result<Pruned, EngineError> {
     let removals = containers.iter().map(|found| async move {
         let removed = match found.is_running {
             true => replacement::stop_and_remove(client, &found.id).await,
@@ -127,7 +109,14 @@ async fn remove_containers(client: &Docker, containers: &[ProjectContainer]) -> 
         };
         removed.err().map(|problem| format!("the container {} stays: {problem}", found.name))
     });
-    join_all(removals).await.into_iter().flatten().collect()
+    let mut problems: Vec<String> = join_all(removals).await.into_iter().flatten().collect();
+    let (of_networks, mut pruned) = tokio::try_join!(
+        remove_networks(client, request, node),
+        remove_volumes(client, request, containers)
+    )?;
+    problems.extend(of_networks);
+    problems.append(&mut pruned.problems);
+    Ok(Pruned { problems, ..pruned })
 }
 
 /// Returns why networks stay that no container uses.
