@@ -19,6 +19,13 @@ pub const ROUTES_TAKEN_AT: &str = "mesita/routes-taken-at";
 /// Label of a service, set by the cluster: the number of the release that removes it once its successors are healthy.
 pub const REMOVED_BY_RELEASE: &str = "mesita/removed-by-release";
 
+/// Whether a name in a certificate is valid for a host.
+#[must_use]
+pub fn covers(name: &str, host: &str) -> bool {
+    let domain = host.split_once('.').map(|(_, domain)| domain);
+    name == host || name.strip_prefix("*.").is_some_and(|wildcard| domain == Some(wildcard))
+}
+
 /// What one version of an app asks of the ingress.
 #[derive(Clone, Debug, Default)]
 pub struct RequestedRoutes {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mesita_api::cluster_documents::{Availability, BrokenLink, ClusterStatus};
-use mesita_api::ingress::Certificate;
+use mesita_api::ingress::{Certificate, IngressState};
 use mesita_api::node_health::{CertificateStatus, Level, NodeHealth};
 use mesita_api::projects::Verdict;
 use mesita_api::task_labels::ONE_OFF;
@@ -17,9 +17,12 @@ use mesita_api::volume_record::VolumeRecord;
 use mesita_base::time::Timestamp;
 use mesita_controllers::Records;
 use mesita_definitions::AppSpec;
+use mesita_definitions::routes::covers;
 use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
 use mesita_state::jobs::failed_run;
 use mesita_state::{ProjectRecord, ReleaseOrder, State, shown_release};
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::Pem;
 
 use super::incidents::{Incident, Kind, Observation, Problem};
 use super::receiver::sanitize;
@@ -33,6 +36,8 @@ const RESTART_DELAY: Duration = Duration::from_secs(60);
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(300);
 /// The same for a service whose volumes are moved, backed up or restored.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3_600);
+/// How long a host may wait for its first certificate. An order takes seconds.
+const FIRST_CERTIFICATE_DELAY: Duration = Duration::from_secs(600);
 /// A certificate of the ingress is overdue in the last eighth of its lifetime. The ingress renews it before the last sixth.
 const OVERDUE_LIFETIME_DIVISOR: u32 = 8;
 
@@ -52,7 +57,7 @@ impl Observation {
     pub(super) fn add_delayed(&mut self, kind: Kind, name: &str, detail: &str, delay: Duration) {
         let incident = Incident { kind, subject: sanitize(name, MAX_NAME_BYTES) };
         if self.problems.get(&incident).is_none_or(|other| delay < other.delay) {
-            self.problems.insert(incident, Problem { detail: sanitize(detail, MAX_DETAIL_BYTES), delay });
+            self.problems.insert(incident, Problem { detail: shown_detail(detail), delay });
         }
     }
 
@@ -114,6 +119,18 @@ impl Observation {
             let expires_soon = CertificateStatus::judge(not_after, now) != Level::Ok;
             if is_overdue && expires_soon {
                 self.add(Kind::Certificate, secret, &format!("it is valid until {not_after}"));
+            }
+        }
+    }
+
+    /// Adds the hosts whose clients are sent to HTTPS, although no certificate names them.
+    pub(crate) fn add_missing_certificates(&mut self, ingress: &IngressState) {
+        let names: Vec<String> = ingress.certificates.iter().flat_map(|one| host_names(&one.pem)).collect();
+        for route in ingress.routes.iter().filter(|route| route.has_https) {
+            if !names.iter().any(|name| covers(name, &route.host)) {
+                let detail = "the host has none, so HTTPS fails; the log of the leader says why";
+                let name = format!("of {}", route.host);
+                self.add_delayed(Kind::Certificate, &name, detail, FIRST_CERTIFICATE_DELAY);
             }
         }
     }
@@ -215,6 +232,19 @@ impl Observation {
     }
 }
 
+/// A detail as a message shows it. A long one ends with a whole clause, so that no command stands there without its warning.
+fn shown_detail(detail: &str) -> String {
+    let line = sanitize(detail, MAX_DETAIL_BYTES);
+    let Some(beginning) = line.strip_suffix('…').filter(|beginning| beginning.len() >= MAX_DETAIL_BYTES)
+    else {
+        return line;
+    };
+    match beginning.rfind("; ").max(beginning.rfind(", ")) {
+        Some(end) if end >= MAX_DETAIL_BYTES / 2 => format!("{} …", &beginning[..end]),
+        _ => line,
+    }
+}
+
 /// Whether a service should have instances, and none of them works. One that a user has stopped is not down.
 fn is_down(service: &ServiceSummary) -> bool {
     // The pattern names every field, so that a change of the summary does not compile until alerts have considered it.
@@ -284,11 +314,27 @@ struct Validity {
     not_after: Timestamp,
 }
 
+/// The first certificate in a PEM file.
+fn first_certificate(pem: &str) -> Option<Pem> {
+    let mut blocks = Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
+    blocks.find(|block| block.label == "CERTIFICATE")
+}
+
+/// The DNS names of the first certificate in a PEM file, in lower case. Empty if it cannot be parsed.
+fn host_names(pem: &str) -> Vec<String> {
+    let Some(first) = first_certificate(pem) else { return Vec::new() };
+    let Ok(certificate) = first.parse_x509() else { return Vec::new() };
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let host_name = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    };
+    extension.value.general_names.iter().filter_map(host_name).collect()
+}
+
 /// The validity of the first certificate in a PEM file. `None` if there is none, or if it cannot be parsed.
 fn validity(pem: &str) -> Option<Validity> {
-    let mut blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
-    let first = blocks.find(|block| block.label == "CERTIFICATE")?;
-    let validity = first.parse_x509().ok()?.validity().clone();
+    let validity = first_certificate(pem)?.parse_x509().ok()?.validity().clone();
     let from_seconds = |seconds: i64| Timestamp::from_nanos(seconds.saturating_mul(1_000_000_000));
     Some(Validity {
         not_before: from_seconds(validity.not_before.timestamp()),

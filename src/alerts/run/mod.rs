@@ -191,7 +191,9 @@ impl<'a> Alerts<'a> {
         let mut observation = Observation::default();
         observation.add_machines(status);
         observation.add_records(&state);
-        observation.add_certificates(&self.cluster.ingress().certificates, now.wall);
+        let ingress = self.cluster.ingress();
+        observation.add_certificates(&ingress.certificates, now.wall);
+        observation.add_missing_certificates(&ingress);
         match services {
             Ok(services) => observation.add_services(&services, &state),
             Err(error) => {

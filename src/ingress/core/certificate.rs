@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use mesita_base::time::Timestamp;
+use mesita_definitions::routes::covers;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use x509_parser::extensions::GeneralName;
-
-use super::hosts::covers;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 

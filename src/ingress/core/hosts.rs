@@ -59,9 +59,3 @@ impl<T> Router<T> {
         found.map(|(start, value)| (start.as_str(), value))
     }
 }
-
-/// Whether a name in a certificate is valid for a host.
-pub(crate) fn covers(name: &str, host: &str) -> bool {
-    let domain = host.split_once('.').map(|(_, domain)| domain);
-    name == host || name.strip_prefix("*.").is_some_and(|wildcard| domain == Some(wildcard))
-}

@@ -197,7 +197,11 @@ impl Plan {
             let is_below_wildcard = || {
                 let mut wildcards = self.state.routes.iter().filter(|route| route.host.starts_with('*'));
                 wildcards.any(|route| {
-                    stored.parsed.names.iter().any(|name| super::hosts::covers(&route.host, name))
+                    stored
+                        .parsed
+                        .names
+                        .iter()
+                        .any(|name| mesita_definitions::routes::covers(&route.host, name))
                 })
             };
             let is_needed = used.contains(secret) || (is_own(secret) && is_below_wildcard());

@@ -1,4 +1,4 @@
-use mesita_api::ingress::Certificate;
+use mesita_api::ingress::{Certificate, IngressState, Route};
 use mesita_api::interfaces::cluster::ClusterStatus;
 use mesita_api::volume_record::VolumeRecord;
 use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
@@ -77,6 +77,42 @@ fn a_certificate_is_overdue_only_after_the_ingress_should_have_renewed_it() {
         };
         assert_eq!(Vec::from_iter((1..=31).filter(is_overdue)), Vec::from_iter(overdue_day..=31));
     }
+}
+
+#[test]
+fn a_host_that_gets_no_first_certificate_is_a_problem_after_ten_minutes() {
+    let certificate = |name: &str| {
+        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        Certificate { secret: name.to_owned(), pem: made.cert.pem() }
+    };
+    let route = |host: &str, has_https| Route { host: host.to_owned(), has_https, ..Route::default() };
+    let mut ingress = IngressState {
+        routes: vec![
+            route("a.blog.example", true),
+            route("plain.example", false),
+            route("shop.example", true),
+        ],
+        certificates: vec![certificate("*.Blog.example")],
+        ..IngressState::default()
+    };
+    let mut leader = Leader::first();
+    assert_eq!(leader.run(590, |seen| seen.add_missing_certificates(&ingress)), [""; 0]);
+    let sent = leader.run(20, |seen| seen.add_missing_certificates(&ingress));
+    assert!(
+        sent.len() == 1 && sent[0].contains("of shop.example") && sent[0].contains("has none"),
+        "{sent:?}"
+    );
+
+    ingress.certificates.push(certificate("shop.example"));
+    let sent = leader.run(70, |seen| seen.add_missing_certificates(&ingress));
+    assert!(sent.len() == 1 && sent[0].starts_with("RESOLVED"), "{sent:?}");
+}
+
+#[test]
+fn a_long_detail_names_no_command_without_its_warning() {
+    let detail = format!("{}, and `mesita volume rm data` gives the data up", "x".repeat(365));
+    let sent = Leader::first().run(5, |seen| seen.add(Kind::Job, "/report", &detail));
+    assert!(sent[0].ends_with("xx …"), "{sent:?}");
 }
 
 #[test]
