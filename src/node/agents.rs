@@ -351,6 +351,12 @@ impl Agents {
         handles.all(|handle| mesita_api::interfaces::ExecutorApi::is_ready(&*handle).is_ok())
     }
 
+    /// The work directories of all agents.
+    #[cfg(feature = "tls")]
+    pub(super) fn work_directories(&self) -> Vec<std::path::PathBuf> {
+        self.slots.iter().map(|slot| slot.work_dir.clone()).collect()
+    }
+
     /// The work directory of the agent with this id, if it runs.
     #[cfg(feature = "tls")]
     pub(super) fn work_directory(&self, agent_id: &str) -> Option<std::path::PathBuf> {

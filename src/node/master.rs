@@ -140,6 +140,7 @@ impl Environment {
                 credentials: self.credentials.get().cloned(),
                 archives: self.archives.get().cloned(),
             },
+            agents.work_directories(),
         );
         if let Some(faults) = &self.injected_faults {
             faults.set_agents(Arc::downgrade(agents) as _);

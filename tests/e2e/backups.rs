@@ -143,6 +143,25 @@ fn a_declared_backup_comes_and_goes_with_releases_and_never_restarts_its_service
 }
 
 #[test]
+fn a_node_that_was_killed_during_the_pause_of_a_backup_unpauses_without_an_order() {
+    let Some(mut shop) = Shop::start(None) else { return };
+    let container = shop.folder.containers("db").remove(0)["Id"].as_str().expect("an id").to_owned();
+    let is_paused =
+        || engine("GET", &format!("/containers/{container}/json"), b"").1["State"]["Paused"] == true;
+    shop.node.kill();
+    // What the step records and does before it copies.
+    let spool = shop.folder.path().join("node/agent-0/work/transfers");
+    fs::create_dir_all(&spool).expect("created");
+    fs::write(spool.join("containers-7.json"), json!({ "paused": [container] }).to_string())
+        .expect("written");
+    engine("POST", &format!("/containers/{container}/pause"), b"");
+    assert!(is_paused());
+
+    shop.node = start_node(&shop.folder, &[]);
+    wait_for("the end of the pause", || (!is_paused()).then_some(()));
+}
+
+#[test]
 fn a_laptop_ignores_declared_backups() {
     let Some(folder) = ComposeFolder::new() else { return };
     save(&folder, Some(json!({ "schedule": "* * * * * *" })));

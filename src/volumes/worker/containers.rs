@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 
 use mesita_api::dumps::LoadSettings;
 use mesita_api::volume_orders::{DataSize, TransferError, VolumeOrder};
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Worker;
 use super::archives::OpenArchive;
+use super::places::TRANSFERS;
 use crate::error::with_cleanup;
 use crate::{ProgressMeter, Result, UnknownFiles, archive, blocking, failed};
 
@@ -26,8 +28,25 @@ struct HeldContainers {
     scratch: Option<String>,
 }
 
+/// The beginning of the names of the files with [`HeldContainers`].
+const FILE_PREFIX: &str = "containers-";
+
 fn file_name(order: &VolumeOrder) -> String {
-    format!("containers-{}.json", order.epoch)
+    format!("{FILE_PREFIX}{}.json", order.epoch)
+}
+
+/// `None` if the file does not exist.
+fn read_held(path: &Path) -> Result<Option<HeldContainers>> {
+    match std::fs::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+        Ok(held) => Ok(Some(held)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed("read", path, error)),
+    }
+}
+
+fn write_held(spool: &Path, name: &str, held: &HeldContainers) -> Result<()> {
+    let text = serde_json::json!(held).to_string();
+    files::write_private(spool, name, text.as_bytes()).map_err(|error| failed("write to", spool, error))
 }
 
 impl Worker {
@@ -145,22 +164,46 @@ impl Worker {
         self.release_containers(order).await?;
         let spool = self.spool(&order.agent_id)?;
         let name = file_name(order);
-        let text = serde_json::json!(held).to_string();
-        blocking(move || {
-            files::write_private(&spool, &name, text.as_bytes())
-                .map_err(|error| failed("write to", &spool, error))
-        })
-        .await
+        blocking(move || write_held(&spool, &name, &held)).await
     }
 
     /// Ends the pause and the verification of an epoch.
     pub(super) async fn release_containers(&self, order: &VolumeOrder) -> Result<()> {
         let path = self.spool(&order.agent_id)?.join(file_name(order));
-        let held: HeldContainers =
-            match std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-                read => read.map_err(|error| failed("read", &path, error))?,
-            };
+        let Some(held) = read_held(&path)? else { return Ok(()) };
+        self.unpause_all(&held).await?;
+        if let Some(name) = &held.scratch {
+            self.0.engine.remove_scratch(name).await?;
+        }
+        files::remove(&path).map_err(|error| failed("remove", &path, error))
+    }
+
+    /// Ends the pauses that the steps of an agent have recorded, which needs no leader. A snapshot that is being made then
+    /// notices that, and fails its attempt.
+    pub(super) async fn end_pauses(&self, work_dir: &Path) -> Result<()> {
+        let spool = work_dir.join(TRANSFERS);
+        let entries = match std::fs::read_dir(&spool) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            listed => listed.map_err(|error| failed("list", &spool, error))?,
+        };
+        for entry in entries {
+            let entry = entry.map_err(|error| failed("list", &spool, error))?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.starts_with(FILE_PREFIX)
+                && name.ends_with(".json")
+                && let Some(mut held) = read_held(&entry.path())?
+                && !held.paused.is_empty()
+            {
+                self.unpause_all(&held).await?;
+                // A user may pause them later.
+                held.paused.clear();
+                write_held(&spool, &name, &held)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn unpause_all(&self, held: &HeldContainers) -> Result<()> {
         // A container that fails must not keep the others paused.
         let mut unpaused = Ok(());
         for container in &held.paused {
@@ -168,10 +211,6 @@ impl Worker {
                 unpaused = Err(error);
             }
         }
-        unpaused?;
-        if let Some(name) = &held.scratch {
-            self.0.engine.remove_scratch(name).await?;
-        }
-        files::remove(&path).map_err(|error| failed("remove", &path, error))
+        unpaused
     }
 }

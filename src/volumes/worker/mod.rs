@@ -25,6 +25,7 @@ mod users;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_agent::containerizer::KeptArchives;
@@ -32,6 +33,7 @@ use mesita_agent::containerizer::remote::TaskFinder;
 use mesita_api::autoscaling::RequestCounts;
 use mesita_api::discovery::NodeAddress;
 use mesita_api::interfaces::AgentApi;
+use mesita_api::volume_orders::TransferError;
 use mesita_base::id::NodeId;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_transport::Credentials;
@@ -39,6 +41,9 @@ use mesita_transport::Credentials;
 pub use self::connections::Request;
 use self::jobs::Jobs;
 pub use self::sent_order::SentOrder;
+
+/// Time limit for ending the pauses of one agent, so that a silent engine does not hold up the end of the node.
+const UNPAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a worker needs to know of its node.
 #[async_trait]
@@ -92,18 +97,42 @@ impl Worker {
         }))
     }
 
-    /// Lets the worker reach other nodes, and ends its work with the node.
-    pub fn start(&self, jobs: &mut BackgroundJobs, cluster: ClusterAccess) {
+    /// Lets the worker reach other nodes, and ends its work with the node. `work_dirs` are those of the node's agents.
+    pub fn start(&self, jobs: &mut BackgroundJobs, cluster: ClusterAccess, work_dirs: Vec<PathBuf>) {
         self.0.cluster.get_or_init(|| cluster);
         let worker = self.clone();
         let mut shutdown = jobs.shutdown();
         jobs.spawn("volume worker", async move {
+            // The node may have been killed during the pause for a snapshot.
+            let mut has_unpaused = worker.end_all_pauses(&work_dirs).await;
             while tokio::time::timeout(jobs::TICK_INTERVAL, shutdown.requested()).await.is_err() {
                 worker.jobs().tick();
+                has_unpaused = has_unpaused || worker.end_all_pauses(&work_dirs).await;
             }
             *worker.jobs() = Jobs::default();
+            worker.end_all_pauses(&work_dirs).await;
             Ok(())
         });
+    }
+
+    /// Lets the containers run again that were paused for snapshots. Returns whether that has succeeded.
+    async fn end_all_pauses(&self, work_dirs: &[PathBuf]) -> bool {
+        let mut has_succeeded = true;
+        for work_dir in work_dirs {
+            let ended = tokio::time::timeout(UNPAUSE_TIMEOUT, self.end_pauses(work_dir)).await;
+            let ended = ended.unwrap_or_else(|_| Err(TransferError::passing("the engine does not answer")));
+            if let Err(problem) = ended {
+                tracing::warn!(%problem, "containers may stay paused after a backup; `docker unpause` ends that");
+                has_succeeded = false;
+            }
+        }
+        has_succeeded
+    }
+
+    /// Only Docker containers are paused.
+    #[cfg(not(feature = "docker"))]
+    async fn end_pauses(&self, _work_dir: &std::path::Path) -> crate::Result<()> {
+        Ok(())
     }
 
     /// Lets the worker load dumps with the images, files and permissions that the tasks of an agent get.

@@ -17,7 +17,7 @@ use super::Worker;
 use crate::{IfMissing, Place, Result, failed};
 
 /// Directories in the work directory of an agent.
-const TRANSFERS: &str = "transfers";
+pub(super) const TRANSFERS: &str = "transfers";
 const BACKUPS: &str = "backups";
 /// The directory of the persistent volumes, which may be a disk of its own. Their workspaces and old copies are there, too.
 const VOLUMES: &str = "volumes";
