@@ -147,10 +147,7 @@ impl<'a> ReleaseDraft<'a> {
         let Some(old) = recorded.kept.as_deref() else { return 0 };
         let Some(new) = restored.kept.as_deref() else { return 0 };
         // Masters learned to keep instances in the same version in which they learned the records of copies.
-        if !self.view.has_copy_records()
-            || old.volumes_generation != new.volumes_generation
-            || self.has_changed_secret(recorded.id())
-        {
+        if !self.view.has_copy_records() || old.volumes_generation != new.volumes_generation {
             return 0;
         }
         let essence = |app: &AppSpec| {
@@ -170,6 +167,13 @@ impl<'a> ReleaseDraft<'a> {
             // With their hash, later tasks start these containers again.
             let kept = KeptContainer { hash: old.hash.clone(), ..new.clone() };
             self.put(restored.definition.clone(), Some(kept), ServiceAction::Recreate);
+            // The new value may be why the release has failed, so it is no reason to end instances that work.
+            if self.has_changed_secret(recorded.id()) {
+                self.warnings.push(format!(
+                    "{} runs on with the earlier value of a secret, but a new instance gets the present one; if that is wrong, deploy the right one",
+                    name_of(recorded)
+                ));
+            }
         }
         self.survivors.len() - before
     }

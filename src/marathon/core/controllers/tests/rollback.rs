@@ -9,7 +9,7 @@ use mesita_api::projects::{
 };
 use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::v1::TaskState;
-use mesita_state::{Reply, shown_release};
+use mesita_state::{Command, Reply, SealedSecret, SecretChange, shown_release};
 use serde_json::json;
 
 use super::releases::service;
@@ -273,6 +273,40 @@ fn a_rollback_keeps_the_instance_that_the_failed_release_has_not_replaced() {
         script.start_all();
         assert_eq!([script.tasks() != tasks, script.containers() != containers], [has_old_master; 2]);
     }
+}
+
+#[test]
+fn a_rollback_keeps_the_instance_that_works_with_the_earlier_value_of_a_secret() {
+    let with_secret = |command: &str| {
+        let mut web = web(command, &[]);
+        web.app["secrets"] = json!({ "key": { "source": "shop/key" } });
+        web.app["env"]["KEY"] = json!({ "secret": "key" });
+        web
+    };
+    let store = |script: &mut Script| {
+        script.run_for(seconds(1));
+        let changed_ns = script.now.wall.nanos();
+        let secret = SealedSecret { name: "shop/key".to_owned(), changed_ns, ..SealedSecret::default() };
+        script.apply(Command::Secrets(SecretChange::Put(secret)));
+        script.run_for(seconds(1));
+    };
+    let mut script = Script::with_project(&[service("db", 1, "")]);
+    script.core.has_copy_records = true;
+    store(&mut script);
+    let good = script.deploy(&deployment(&[with_secret("good")], false));
+    let tasks = script.tasks_of("/shop/web");
+    store(&mut script);
+    script.release(&deployment(&[with_secret("bad")], true));
+    script.launch_all();
+    assert_eq!((script.take_launches().len(), script.take_kills().len()), (1, 0));
+
+    let receipt = script.release(&rollback(Some(good)));
+    script.start_all();
+    assert_eq!(script.tasks_of("/shop/web"), tasks);
+    assert!(
+        receipt.warnings.concat().contains("web runs on with the earlier value of a secret"),
+        "{receipt:?}"
+    );
 }
 
 #[test]
