@@ -7,11 +7,12 @@
 //!   snapshot aside. A quick backup keeps its lock, so that the disk needs room for only one snapshot.
 
 use mesita_api::marathon::MarathonError;
-use mesita_api::transfers::{BackupStore, Phase, Purpose, Transfer};
+use mesita_api::transfers::{BackupStore, Phase, Purpose, Transfer, Volume};
 use mesita_base::time::Timestamp;
 
 use super::holds::instances_using;
 use super::records::RecordsDraft;
+use super::replica_restores::joint_transfers;
 use super::transfer_plan::refused;
 use super::transfer_updates::end_single_transfer;
 use super::volume_groups::{Grouping, VolumeGroup, group_problem, volume_group};
@@ -38,13 +39,12 @@ fn busy(open: &Transfer) -> MarathonError {
 
 /// Whether a transfer that replaces data may end this one.
 fn gives_way(view: &dyn ClusterView, open: &Transfer) -> bool {
-    let has_leftovers =
-        || instances_using(view, open).any(|status| status.instance.agent_id != open.to.agent_id);
-    let awaits_only_services = open.phase == Phase::Starting
-        && open.replaces_data()
-        && view.records().joint_numbers(open.number).is_none()
-        && !has_leftovers();
-    open.only_reads() || awaits_only_services
+    let awaits_only_services = |one: &Transfer| {
+        let has_leftovers =
+            instances_using(view, one).any(|status| status.instance.agent_id != one.to.agent_id);
+        one.phase == Phase::Starting && one.replaces_data() && !has_leftovers
+    };
+    open.only_reads() || joint_transfers(view, open).into_iter().all(awaits_only_services)
 }
 
 fn exclusive_transfers(view: &dyn ClusterView) -> impl Iterator<Item = &Transfer> {
@@ -121,12 +121,15 @@ pub(super) fn end_yielding(
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for open in exclusive_transfers(view).filter(|open| gives_way(view, open)) {
+        // Joint transfers end together.
+        let joint = joint_transfers(view, open);
+        let is_replaced = |volume: &Volume| joint.iter().any(|one| one.has_volume(&volume.name));
         let mut replacing =
             new.iter().filter(|transfer| transfer.replaces_data() && transfer.phase.is_open());
-        let Some(first) = replacing.find(|one| one.volumes.iter().any(|own| open.has_volume(&own.name)))
-        else {
-            continue;
-        };
+        let Some(first) = replacing.find(|one| one.volumes.iter().any(is_replaced)) else { continue };
+        if let Some(numbers) = view.records().joint_numbers(open.number) {
+            draft.remove_joint_record(numbers);
+        }
         if open.only_reads() {
             let problem = format!("{first} has cancelled it");
             end_single_transfer(view, open.clone(), Phase::Cancelled, Some(problem), draft, now);

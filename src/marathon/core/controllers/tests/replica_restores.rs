@@ -132,6 +132,19 @@ fn replicas_that_elect_no_primary_fail_the_restore() {
 }
 
 #[test]
+fn a_restore_after_which_no_replica_is_the_primary_gives_way_to_the_next_one() {
+    let mut disks = with_backup(&replicas(3));
+    disks.transfer(restore("/db", false));
+    assert_eq!(disks.phases(), ["starting"; 3]);
+    let second = disks.transfer(restore("/db", false));
+    assert_eq!(disks.phases(), ["failed"; 3]);
+    assert!(second["warnings"].to_string().contains("whose services are not healthy"), "{second}");
+    (1..=3).for_each(|slot| disks.nodes.tell(slot, true, slot == 1));
+    disks.run(2);
+    assert_eq!([5, 6, 7].map(|number| disks.nodes.transfer(number)["phase"].clone()), ["done"; 3]);
+}
+
+#[test]
 fn no_replica_stops_if_one_machine_cannot_unpack_the_archive() {
     let mut disks = with_backup(&replicas(3));
     let tasks = disks.nodes.script.tasks();
