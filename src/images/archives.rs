@@ -139,7 +139,7 @@ impl ClusterArchives {
         image: &str,
     ) -> Result<BTreeSet<String>> {
         match self.processors().await? {
-            Some(nodes) => fitting_architectures(client, image, nodes).await,
+            Some(nodes) => fitting_architectures(client, image, image, nodes).await,
             None => Ok(BTreeSet::new()),
         }
     }
@@ -196,7 +196,10 @@ impl ClusterArchives {
         let found = find_image(client, id.unwrap_or(image)).await.map_err(ClientError::new)?;
         let id = found.and_then(|found| found.id).ok_or_else(|| no_image(image))?;
         let pinned = pinned_image(image, &id).ok_or_else(|| no_image(image))?;
-        let architectures = self.check_architectures(client, image).await?;
+        let architectures = match self.processors().await? {
+            Some(nodes) => fitting_architectures(client, image, &id, nodes).await?,
+            None => BTreeSet::new(),
+        };
         let record = |file: ImageFile| ImageRecord { file, architectures: architectures.clone() };
         // The archive contains only this name, and tasks on this machine need it, too.
         tag_image(client, &id, &pinned).await.map_err(ClientError::new)?;

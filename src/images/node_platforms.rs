@@ -66,22 +66,23 @@ pub fn cross_build_remedy(platforms: &BTreeSet<String>) -> String {
 }
 
 /// The architectures of an image of the local engine. The containerd store can have several under one name; of these, only
-/// those of the nodes matter.
+/// those of the nodes matter. `reference` finds the image, and `image` names it for the user.
 ///
 /// # Errors
 /// No node can run the image, or the engine does not answer.
 pub(crate) async fn fitting_architectures(
     client: &bollard::Docker,
     image: &str,
+    reference: &str,
     nodes: &[Processor],
 ) -> Result<BTreeSet<String>> {
-    let main = find_image(client, image).await.map_err(ClientError::new)?;
+    let main = find_image(client, reference).await.map_err(ClientError::new)?;
     let named = main.and_then(|found| found.architecture).filter(|name| is_word(name));
     let Some(named) = named else { return Ok(BTreeSet::new()) };
     let mut architectures = BTreeSet::from([architecture_of(&named).to_owned()]);
     let natives: BTreeSet<String> = nodes.iter().map(|node| node.native.clone()).collect();
     for other in &natives - &architectures {
-        let found = find_image_for(client, image, Some(&format!("linux/{other}"))).await;
+        let found = find_image_for(client, reference, Some(&format!("linux/{other}"))).await;
         // The containerd store refuses to describe a platform that the image lacks.
         if found.is_ok_and(|found| found.is_some()) {
             architectures.insert(other);
