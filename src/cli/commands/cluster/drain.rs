@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use mesita_api::agent_names::machine_name;
 use mesita_api::interfaces::cluster::{Availability, ClusterStatus, DrainSettings, DrainStatus, PATH};
-use mesita_api::migration::{MachineSet, MigrationRequest, MigrationState, Route};
+use mesita_api::migration::{MachineSet, MigrationRequest, MigrationState, MigrationStatus, Route};
 use mesita_api::task_labels::ONE_OFF;
 use mesita_api::v1::{self, master};
 use mesita_client::cluster::replies::{checked, read};
@@ -211,40 +211,44 @@ fn is_down(service: &Service) -> bool {
 pub(super) async fn reactivate(node: &str, target: &Target) -> Result<Report> {
     let path = drain_path(node, target).await?;
     let mut lines = Vec::new();
-    if Box::pin(cancel_migration_from(node, target)).await? {
+    if let Some(cancelled) = Box::pin(cancel_migration_from(node, target)).await? {
         lines.push(
             "the move of its volumes is cancelled; those that have moved already stay where they are"
                 .to_owned(),
         );
+        if let Some(transfer) = cancelled.current.filter(|transfer| transfer.phase.is_open()) {
+            lines.push(format!(
+                "warning: it is too late to cancel {transfer}; `mesita volume transfers` shows its end"
+            ));
+        }
     }
     let status: DrainStatus = read(&checked(target.client()?.delete(&path).await?)?)?;
     lines.push(format!("{node} takes tasks again"));
     Ok(report(node, &status, lines))
 }
 
-/// Cancels a drain with volumes, which would go on and drain the node again. Returns whether there was one.
+/// Cancels a drain with volumes, which would go on and drain the node again. Returns it, if there was one.
 ///
 /// # Errors
 /// The migration of a whole zone is going to drain the node.
-async fn cancel_migration_from(node: &str, target: &Target) -> Result<bool> {
+async fn cancel_migration_from(node: &str, target: &Target) -> Result<Option<MigrationStatus>> {
     let operations = OperationClient::new(target)?;
-    let Some(status) = if_found(operations.migration().await)? else { return Ok(false) };
+    let Some(status) = if_found(operations.migration().await)? else { return Ok(None) };
     if !matches!(status.migration.state, MigrationState::Running | MigrationState::Paused) {
-        return Ok(false);
+        return Ok(None);
     }
     let name = name_of(node, target).await?;
     let mut emptied = status.steps.iter().flat_map(|step| &step.from);
     let is_emptied = emptied.any(|machine| machine.name == name || machine.agent_id == name);
     match &status.migration.route.from {
         MachineSet::Node(from) if *from == name || is_emptied => {
-            operations.migrate(&MigrationRequest::Cancel).await?;
-            Ok(true)
+            Ok(Some(operations.migrate(&MigrationRequest::Cancel).await?))
         }
         from if is_emptied => {
             Err(ClientError::new(format!("the migration from {from} would drain {node} again"))
                 .hint("end it first with `mesita cluster migrate --cancel` or `--reverse`"))
         }
-        _ => Ok(false),
+        _ => Ok(None),
     }
 }
 
