@@ -297,7 +297,7 @@ fn a_release_names_the_services_that_may_start_elsewhere_without_their_data() {
     let named = "type=volume,source=shop_logs,target=/logs";
     let mut nodes = Nodes::running(&[service("/web", 1, &json!({}), json!({}))]);
     let told = |nodes: &Nodes, db: Value| {
-        nodes.script.core.data_warnings(&nodes.script.plan(&[db], &[&["/db"]], true)).concat()
+        nodes.script.core.data_warnings(None, &nodes.script.plan(&[db], &[&["/db"]], true)).concat()
     };
     let anywhere = json!({});
     assert!(told(&nodes, with_data(&[unnamed], None, &anywhere)).starts_with("db has only unnamed volumes"));
@@ -313,6 +313,17 @@ fn a_release_names_the_services_that_may_start_elsewhere_without_their_data() {
     nodes.remove("b");
     nodes.remove("c");
     assert_eq!(told(&nodes, with_data(&[unnamed], None, &anywhere)), "", "there is no other node");
+}
+
+#[test]
+fn a_release_also_warns_of_the_unchanged_services_of_its_project() {
+    let mut db = with_data(&[], Some("RW"), &json!({}));
+    db["id"] = json!("/shop/db");
+    let nodes = Nodes::running(&[db]);
+    let plan = nodes.script.plan(&[service("/shop/web", 1, &json!({}), json!({}))], &[&["/shop/web"]], true);
+    let told = |group: &str| nodes.script.core.data_warnings(Some(group), &plan).concat();
+    assert!(told("/shop").starts_with("db writes to /srv/db"), "{}", told("/shop"));
+    assert_eq!(told("/blog"), "");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::forwarding::ProxyAbility;
 use mesita_api::task_labels::SERVICE;
-use mesita_controllers::contested_port;
+use mesita_controllers::{AppsView as _, contested_port};
 use mesita_definitions::{AppSpec, contested_data, shared_address};
 use mesita_state::Plan;
 
@@ -24,10 +24,17 @@ impl Services {
         new_configurations(plan).filter_map(|new| self.interruption(&new)).collect()
     }
 
-    /// One sentence for each new or changed service of the plan that may start on another node without its data, and for
-    /// each declared backup that ends.
-    pub fn data_warnings(&self, plan: &Plan) -> Vec<String> {
-        let moving = new_configurations(plan).filter_map(|new| self.data_warning(&Arc::new(new)));
+    /// One sentence for each service of a deployed project that may start on another node without its data, and for each
+    /// declared backup that ends. Unchanged services count, because the cluster may have had one node when they were deployed.
+    pub fn data_warnings(&self, deployed_group: Option<&str>, plan: &Plan) -> Vec<String> {
+        let mut apps: Vec<Arc<AppSpec>> = new_configurations(plan).map(Arc::new).collect();
+        let is_untouched = |id: &&str| {
+            plan.apps.iter().all(|version| version.id != *id) && plan.removed.iter().all(|other| other != id)
+        };
+        let ids = deployed_group.into_iter().flat_map(|group| self.apps_in(group));
+        let untouched = ids.filter(is_untouched).filter_map(|id| self.definitions(id));
+        apps.extend(untouched.map(|definitions| Arc::clone(&definitions.current.stored)));
+        let moving = apps.iter().filter_map(|app| self.data_warning(app));
         moving.chain(self.ended_backup_warnings(plan)).collect()
     }
 

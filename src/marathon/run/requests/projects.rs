@@ -6,7 +6,7 @@ use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
 use mesita_definitions::AppSpec;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::RECORDS_PROJECTS;
-use mesita_state::{Command, Plan, State};
+use mesita_state::{Command, Plan, State, project_group};
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Proposal, RequestContext};
@@ -42,12 +42,13 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
         ProjectRequest::Change { name, change, is_dry_run, author } => {
             let has_several_services =
                 matches!(&*change, ProjectChange::Apply(apply) if apply.services.len() > 1);
+            let deployed_group = has_several_services.then(|| project_group(&name));
             let PlannedRelease { plan, mut receipt } = plan(&name, *change, &author, context)?;
             if has_several_services {
                 receipt.warnings.extend(context.core.isolated_nodes_warning());
             }
             receipt.warnings.extend(context.core.interruptions(&plan));
-            receipt.warnings.extend(context.core.data_warnings(&plan));
+            receipt.warnings.extend(context.core.data_warnings(deployed_group.as_deref(), &plan));
             let receipt = Document::Receipt(Box::new(receipt));
             if !is_dry_run {
                 check_pinned_images(&plan, context.state)?;
