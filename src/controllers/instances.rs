@@ -45,6 +45,8 @@ pub struct InstanceView<'a> {
     pub is_healthy_or_completed: bool,
     /// It can take over the work of another instance.
     pub is_ready: bool,
+    /// It belongs to an update, and the port of one of its routes has accepted no connection yet.
+    pub has_closed_route: bool,
     /// What it says of itself, if it is a replica that runs.
     pub role: Option<Role>,
     /// The result of its health checks.

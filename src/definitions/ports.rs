@@ -62,6 +62,12 @@ impl UsedPort {
         Self { number: number.into(), protocols: Protocols::Tcp, address }
     }
 
+    /// The address of the host, unless the port is at the default one.
+    #[must_use]
+    pub fn address(&self) -> Option<IpAddr> {
+        self.address
+    }
+
     /// Whether two instances on one machine cannot use both.
     #[must_use]
     pub fn collides(&self, other: &Self) -> bool {

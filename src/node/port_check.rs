@@ -23,6 +23,7 @@ pub(super) fn machine_ports(config: &NodeConfig) -> Option<MachinePorts> {
     Some(MachinePorts {
         ingress: fixed.map(|listen| listen.address).collect(),
         default_address: default_address.into(),
+        is_node: config.peers.is_some(),
         find_holder,
     })
 }

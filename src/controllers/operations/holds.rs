@@ -104,6 +104,12 @@ pub fn held_instances(view: &dyn ClusterView, id: &str) -> Vec<Arc<Instance>> {
     users.filter(can_end).map(|status| Arc::clone(status.instance)).collect()
 }
 
+/// Whether the transfers that stop an app could as well do so later.
+pub fn is_held_by_plan(view: &dyn ClusterView, id: &str) -> bool {
+    let concerns_app = |transfer: &&Transfer| affected_apps(view, transfer).iter().any(|one| *one == id);
+    holding_transfers(view).filter(concerns_app).all(is_planned_stop)
+}
+
 /// Says which transfers concern an app, while they keep it from running.
 pub fn transfer_reasons(view: &dyn ClusterView, id: &str) -> Vec<String> {
     let open =

@@ -66,7 +66,8 @@ pub(crate) use declared_backups::backup_warnings;
 pub(crate) use dump_proofs::check_declared_dumps;
 pub use dumps::{dump_services, load_commands};
 pub use holds::{
-    LaunchConditions, held_instances, held_services, launch_conditions, transfer_reasons, volume_hold,
+    LaunchConditions, held_instances, held_services, is_held_by_plan, launch_conditions, transfer_reasons,
+    volume_hold,
 };
 pub(crate) use machines::{machine_loads, room_refusal};
 pub use progress::Operations;

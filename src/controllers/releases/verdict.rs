@@ -137,7 +137,9 @@ pub(super) fn has_reached(view: &dyn ReleasesView, id: &str, goal: Goal, now: No
         Goal::Created | Goal::Started => {
             count(|status| status.started.is_some() || status.instance.end.is_some())
         }
-        Goal::Healthy | Goal::Settled => count(|status| status.is_healthy_or_completed),
+        Goal::Healthy | Goal::Settled => {
+            count(|status| status.is_healthy_or_completed && !status.has_closed_route)
+        }
     };
     // A one-shot service, such as a database migration, that still runs may yet fail.
     let is_unfinished =

@@ -47,6 +47,7 @@ impl Cluster {
                 is_over: has_ended,
                 must_move: false,
                 keeps_running: !has_ended,
+                has_closed_route: false,
                 is_healthy_or_completed: is_healthy || instance.end.as_ref().is_some_and(|end| end.succeeded),
                 is_ready: is_healthy,
                 role: None,

@@ -15,7 +15,7 @@ use super::image_loads::ImageLoads;
 use super::in_place::{BlockingInstances, DataLocation};
 use super::instance_status::InstanceStatus;
 use super::matcher::Reject;
-use super::peer_checks::PeerChecks;
+use super::peer_checks::PeerCheck;
 use super::recent_ends::RecentEnds;
 use super::served::ServedState;
 
@@ -62,7 +62,7 @@ pub(super) struct AppState {
     /// How far the nodes of the old instances are with the new image.
     pub(super) image_loads: ImageLoads,
     /// Whether the agents of the other replicas answer.
-    pub(super) peer_checks: PeerChecks,
+    pub(super) peer_check: PeerCheck,
     /// Why the last offers did not fit, by host.
     pub(super) rejects: BTreeMap<String, Reject>,
     /// The app launches nothing now, because a dependency has no running instance.

@@ -213,7 +213,8 @@ impl Services {
                 running.map(|status| (status.role(), Arc::clone(&status.instance))).collect();
             victims.sort_by_key(|(role, _)| *role == Some(Role::Primary));
             for (_, instance) in victims {
-                if replica_wait(self, &instance.app_id).is_none() {
+                let id = &instance.app_id;
+                if replica_wait(self, id).is_none() && self.confirm_peers(id, now.mono, effects) {
                     self.kill(&instance, now, effects);
                 }
             }

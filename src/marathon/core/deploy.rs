@@ -10,7 +10,7 @@ use mesita_api::v1::TaskState;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now};
-use mesita_controllers::{Health, held_instances};
+use mesita_controllers::{Health, has_outdated_task, held_instances, is_held_by_plan};
 use mesita_definitions::{AppSpec, KillSelection};
 use mesita_state::Instance;
 
@@ -165,8 +165,8 @@ impl Services {
         self.acknowledge_recorded_ends(id, effects);
         self.check_timeouts(id, now, effects);
         let next_image_load = self.request_image_loads(id, now.mono, effects);
-        let next_ping = self.check_peers(id, now.mono, effects);
         self.kill_surplus(id, now, effects);
+        let next_ping = self.next_peer_check(id, now.mono);
         self.probe(id, now, effects);
         let next_readiness_check = self.check_readiness(id, now, effects);
         let missing = self.missing_ignoring_delay(id);
@@ -280,13 +280,19 @@ impl Services {
         if !stays {
             victims.extend(self.replaced_instances(id));
         }
-        victims.extend(held_instances(self, id));
-        let stays = stays || self.replica_update_wait(id).is_some() || self.silent_peer(id).is_some();
+        let held = held_instances(self, id);
+        if !held.is_empty() && (!is_held_by_plan(self, id) || self.confirm_peers(id, now.mono, effects)) {
+            victims.extend(held);
+        }
+        let stays = stays || self.replica_update_wait(id).is_some();
         let target = self.target_version(id).filter(|target| !target.waits && !stays);
         if let Some(target) = target.filter(|target| !self.awaits_images(id, target)) {
             let unneeded = self.unneeded_instances(id, &target, now.mono);
-            self.note_replaced(id, &unneeded);
-            victims.extend(unneeded);
+            let is_update = !unneeded.is_empty() && has_outdated_task(self, id);
+            if !is_update || self.confirm_peers(id, now.mono, effects) {
+                self.note_replaced(id, &unneeded);
+                victims.extend(unneeded);
+            }
         }
         for instance in victims {
             self.kill(&instance, now, effects);

@@ -152,7 +152,7 @@ fn expects_proxy_protocol(app: &AppSpec) -> bool {
 }
 
 /// Whether a service has fixed ports, and the proxy can listen on all of them in the place of the engine.
-pub(super) fn has_forwardable_ports(app: &AppSpec) -> bool {
+pub(crate) fn has_forwardable_ports(app: &AppSpec) -> bool {
     let for_tcp =
         app.ports.iter().filter(|port| port.protocols == Protocols::Tcp && port.container.is_some());
     let numbers: BTreeSet<u32> = for_tcp

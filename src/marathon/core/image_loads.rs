@@ -14,6 +14,7 @@ use mesita_api::release_inputs::{WantedImage, WantedPermission};
 use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, writes_to_host};
 
+use super::attempt::Attempt;
 use super::deploy::TargetVersion;
 use super::io::Effect;
 use super::nodes::violated_constraint;
@@ -58,15 +59,11 @@ pub(super) struct ImageLoads {
     by_agent: BTreeMap<String, LoadState>,
 }
 
-#[derive(Debug)]
-enum LoadState {
-    Asked,
-    Loaded,
-    /// The framework asks again at this time.
-    Paused {
-        until: Mono,
-        failure: Option<String>,
-    },
+#[derive(Debug, Default)]
+struct LoadState {
+    attempt: Attempt,
+    /// Why the last attempt has failed, if the node has said so.
+    problem: Option<String>,
 }
 
 /// An image as the tasks of an app get it.
@@ -109,16 +106,14 @@ fn task_images(app: &AppSpec) -> Vec<TaskImage> {
     images
 }
 
-/// The images of an app that a node gets before an old instance ends: those that the masters keep, all of a project's service,
-/// and those of a Marathon app with data. The successor of another Marathon app may start on any node.
+/// The images of an app that a node gets before an old instance ends: those that the masters keep, and all others if
+/// `is_checked_early`.
 ///
 /// Only a launch can pull with a login that it fetches. The image of a rollback may be known by its id alone, and has a check of
 /// its own.
-fn preloaded_images(app: &AppSpec) -> Vec<WantedImage> {
-    let is_pulled_early = match &app.kept {
-        Some(kept) => kept.restored_image.is_none(),
-        None => has_data(app),
-    };
+fn preloaded_images(app: &AppSpec, is_checked_early: bool) -> Vec<WantedImage> {
+    let is_restored = app.kept.as_ref().is_some_and(|kept| kept.restored_image.is_some());
+    let is_pulled_early = is_checked_early && !is_restored;
     let mut images = Vec::new();
     for TaskImage { wanted, fetches_files } in task_images(app) {
         let may_fetch_login = fetches_files && wanted.login_secret.is_none();
@@ -167,8 +162,10 @@ fn is_present(image: &WantedImage, old: &AppSpec) -> bool {
 impl Services {
     /// The loads that must be complete before an old instance of an app ends.
     fn missing_loads(&self, id: &str, target: &TargetVersion) -> Vec<ImageLoad> {
-        let images = preloaded_images(&target.app);
-        let is_checked_early = target.app.kept.is_some() || has_data(&target.app);
+        // The successor of any other Marathon app may start on any node.
+        let is_checked_early =
+            target.app.kept.is_some() || has_data(&target.app) || self.blocking(id).is_some();
+        let images = preloaded_images(&target.app, is_checked_early);
         let permissions = if is_checked_early { wanted_permissions(&target.app) } else { BTreeSet::new() };
         if target.waits || (images.is_empty() && permissions.is_empty()) || self.lacks_secret(&target.app) {
             return Vec::new();
@@ -183,7 +180,8 @@ impl Services {
             let Some(agent) = self.nodes.get(&instance.agent_id).filter(|agent| agent.is_reachable) else {
                 continue;
             };
-            if matches!(self.load_state(id, config_ns, agent.id()), Some(LoadState::Loaded)) {
+            let attempt = self.load_state(id, config_ns, agent.id()).map(|state| &state.attempt);
+            if matches!(attempt, Some(Attempt::Succeeded(_))) {
                 continue;
             }
             if !stays_on_node && violated_constraint(agent, &target.app).is_some() {
@@ -233,13 +231,11 @@ impl Services {
             if loads.config_ns != load.config_ns {
                 *loads = ImageLoads { config_ns: load.config_ns, by_agent: BTreeMap::new() };
             }
-            match loads.by_agent.get(&load.agent_id) {
-                Some(LoadState::Asked | LoadState::Loaded) => {}
-                Some(LoadState::Paused { until, .. }) if *until > now => pause_ends.push(*until),
-                Some(LoadState::Paused { .. }) | None => {
-                    loads.by_agent.insert(load.agent_id.clone(), LoadState::Asked);
-                    effects.push(Effect::LoadImages(load));
-                }
+            let state = loads.by_agent.entry(load.agent_id.clone()).or_default();
+            pause_ends.extend(state.attempt.retry_at(now));
+            if state.attempt.begin(now) {
+                state.problem = None;
+                effects.push(Effect::LoadImages(load));
             }
         }
         pause_ends.into_iter().min()
@@ -249,12 +245,12 @@ impl Services {
         let loads = self.apps.get_mut(&load.app_id).map(|app| &mut app.image_loads);
         let Some(loads) = loads.filter(|loads| loads.config_ns == load.config_ns) else { return };
         let state = match outcome {
-            ImageLoadOutcome::Loaded => LoadState::Loaded,
+            ImageLoadOutcome::Loaded => LoadState { attempt: Attempt::Succeeded(now), problem: None },
             ImageLoadOutcome::Unanswered => {
-                LoadState::Paused { until: now.after(UNANSWERED_RETRY_DELAY), failure: None }
+                LoadState { attempt: Attempt::Failed(now.after(UNANSWERED_RETRY_DELAY)), problem: None }
             }
             ImageLoadOutcome::Failed(problem) => {
-                LoadState::Paused { until: now.after(FAILED_RETRY_DELAY), failure: Some(problem) }
+                LoadState { attempt: Attempt::Failed(now.after(FAILED_RETRY_DELAY)), problem: Some(problem) }
             }
         };
         loads.by_agent.insert(load.agent_id, state);
@@ -265,7 +261,7 @@ impl Services {
     pub(super) fn retry_image_loads(&mut self, id: &str) {
         let Some(app) = self.apps.get_mut(id) else { return };
         let before = app.image_loads.by_agent.len();
-        app.image_loads.by_agent.retain(|_, state| !matches!(state, LoadState::Paused { .. }));
+        app.image_loads.by_agent.retain(|_, state| !matches!(state.attempt, Attempt::Failed(_)));
         if app.image_loads.by_agent.len() < before {
             self.mark_dirty(id);
         }
@@ -277,10 +273,8 @@ impl Services {
         let mut nodes = Vec::new();
         for load in loads.into_iter().flatten() {
             let Some(agent) = self.nodes.get(&load.agent_id) else { continue };
-            let failure = match self.load_state(id, load.config_ns, &load.agent_id) {
-                Some(LoadState::Paused { failure, .. }) => failure.as_ref(),
-                Some(LoadState::Asked | LoadState::Loaded) | None => None,
-            };
+            let state = self.load_state(id, load.config_ns, &load.agent_id);
+            let failure = state.and_then(|state| state.problem.as_ref());
             nodes.push((self.nodes.name_of(agent.id(), &agent.info.hostname), failure));
         }
         nodes

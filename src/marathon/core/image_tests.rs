@@ -232,6 +232,29 @@ fn a_load_names_the_login_of_the_app_once_that_secret_exists() {
 }
 
 #[test]
+fn an_app_that_must_make_room_for_its_successor_keeps_running_if_the_pull_fails() {
+    let large = |image: &str| {
+        let mut web = stateless(image, 1, &json!({}));
+        web["mem"] = json!(3_000);
+        web
+    };
+    let mut nodes = Nodes::running(&[large("web:1")]);
+    let host = nodes.hosts("/web");
+    nodes.script.put(&[large("web:misspelt")]);
+    nodes.script.offer_of(&host, "cpus:1;mem:100", &[]);
+    nodes.script.run_for(seconds(11));
+    let load = nodes.only_load();
+    assert_eq!(load.images, [wanted("web:misspelt")].into());
+    nodes.answer_load(load, ImageLoadOutcome::Failed("no such tag".to_owned()));
+    assert_eq!(nodes.end_killed(), [""; 0]);
+
+    nodes.script.run_for(seconds(30));
+    let load = nodes.only_load();
+    nodes.answer_load(load, ImageLoadOutcome::Loaded);
+    assert_eq!(nodes.end_killed().len(), 1);
+}
+
+#[test]
 fn a_rollback_does_not_pull_a_name_that_may_mean_another_image_by_now() {
     let mut nodes = Nodes::running(&[of_project("postgres:17", &json!({ "hash": "2" }))]);
     let restored = json!({ "hash": "1", "restoredImage": { "id": "sha256:16" } });

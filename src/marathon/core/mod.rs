@@ -9,6 +9,7 @@ mod absent_dependencies;
 #[cfg(test)]
 mod absent_dependencies_tests;
 mod app_state;
+mod attempt;
 mod completion;
 #[cfg(test)]
 mod completion_tests;
@@ -129,6 +130,7 @@ mod volumes;
 mod volumes_tests;
 
 pub use controllers::{RequestView, after_snapshot_restore};
+pub(crate) use forwarding::has_forwardable_ports;
 pub use health::http_health;
 pub use image_loads::{ImageLoad, ImageLoadOutcome};
 pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeError, ProbeTarget};

@@ -3,6 +3,7 @@
 use mesita_api::deploy_policy::node_attributes::{ARCH, OS};
 use mesita_api::replicas::{LAUNCH_TEMPLATES, TEMPLATES};
 use mesita_api::v1;
+use mesita_base::time::Mono;
 use mesita_controllers::{has_outdated_task, is_up, replica_wait, replicas_of, spread_refusal};
 use mesita_definitions::{AppSpec, writes_to_host};
 use mesita_state::Instance;
@@ -86,12 +87,13 @@ impl Services {
             .or_else(|| Some(format!("its update pauses after that of {}", paused?.app.id())))
     }
 
-    /// Why an update or a drain does not stop a replica yet.
-    pub(super) fn replica_reason(&self, id: &str) -> Option<String> {
+    /// Why an update, a drain or a transfer does not stop a replica yet.
+    pub(super) fn replica_reason(&self, id: &str, now: Mono) -> Option<String> {
         let is_drained =
             || self.instances_of(id).any(|(_, status)| status.departure == Some(Departure::Stops));
-        let of_update = self.replica_update_wait(id).or_else(|| self.silent_peer_reason(id));
-        of_update.or_else(|| replica_wait(self, id).filter(|_| is_drained()))
+        self.replica_update_wait(id)
+            .or_else(|| replica_wait(self, id).filter(|_| is_drained()))
+            .or_else(|| self.silent_peer_reason(id, now))
     }
 
     /// Whether another replica has left its old version, and is not healthy.

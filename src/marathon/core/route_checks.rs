@@ -14,6 +14,7 @@ use mesita_base::time::Mono;
 use mesita_definitions::AppSpec;
 use mesita_definitions::routes::RequestedRoutes;
 
+use super::attempt::Attempt;
 use super::health::{MAX_STARTUP_PROBE_PERIOD, MIN_PROBE_INTERVAL, STARTUP_PROBE_INTERVAL};
 use super::instance_status::InstanceStatus;
 use super::io::{Effect, ProbeError};
@@ -27,9 +28,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct RouteCheck {
     /// The ports that have accepted no connection yet. `None` until the framework has decided which ones matter.
     closed: Option<Vec<u16>>,
-    is_running: bool,
-    /// The time of the next attempt, and why the last one has failed.
-    failure: Option<(Mono, ProbeError)>,
+    /// The attempt for the last of these ports.
+    attempt: Attempt,
+    /// Why the last finished attempt has failed.
+    error: Option<ProbeError>,
 }
 
 impl RouteCheck {
@@ -44,10 +46,16 @@ impl Services {
     fn required_ports(&self, id: &str) -> Vec<u16> {
         let Some(definitions) = self.definitions(id) else { return Vec::new() };
         let new = &definitions.current.app;
-        let replaced = definitions.served.as_ref().filter(|served| served.config_ns < definitions.config_ns);
-        // `mesita compose` waits for no more than Docker Compose does. Only the primary of replicas gets requests.
-        let is_checked = new.kept.as_ref().is_some_and(|kept| !kept.stops_first) && new.replica.is_none();
-        if is_checked && self.nodes.have_names() && replaced.is_some_and(|served| served.app.has_route()) {
+        // A new leader knows no served version if its instances have ended.
+        let before = definitions.before.as_ref().filter(|_| self.progress.is_deployed(id));
+        let replaced =
+            definitions.served.as_ref().or(before).filter(|old| old.config_ns < definitions.config_ns);
+        // `mesita compose` waits for no more than Docker Compose does.
+        let is_release = new.kept.as_ref().is_some_and(|kept| !kept.stops_first);
+        // A secondary gets no requests, so it need not listen.
+        let has_primary = new.replica.as_ref().is_some_and(|replica| replica.has_primary);
+        let is_checked = is_release && !has_primary && self.nodes.have_names();
+        if is_checked && replaced.is_some_and(|old| old.app.has_route()) {
             routed_ports(new)
         } else {
             Vec::new()
@@ -67,12 +75,11 @@ impl Services {
                 .route_check
                 .closed
                 .get_or_insert_with(|| if is_current { required.clone() } else { Vec::new() });
-            if !is_current || closed.is_empty() || status.route_check.is_running || !status.is_probed() {
-                continue;
-            }
-            match status.route_check.failure {
-                Some((at, _)) if at > now => retries.push(at),
-                _ => effects.extend(framework_id.as_ref().and_then(|id| status.begin_route_check(id))),
+            let Some(&port) = closed.last().filter(|_| is_current) else { continue };
+            let Some(framework_id) = framework_id.as_ref().filter(|_| status.is_probed()) else { continue };
+            retries.extend(status.route_check.attempt.retry_at(now));
+            if status.route_check.attempt.begin(now) {
+                effects.push(status.route_check_at(port, framework_id));
             }
         }
         retries.into_iter().min()
@@ -84,11 +91,13 @@ impl Services {
         let age = status.running_since.map_or(Duration::ZERO, |since| now.since(since));
         let pause = if age < MAX_STARTUP_PROBE_PERIOD { STARTUP_PROBE_INTERVAL } else { MIN_PROBE_INTERVAL };
         let check = &mut status.route_check;
-        check.is_running = false;
-        check.failure = result.err().map(|error| (now.after(pause), error));
-        if check.failure.is_none() {
+        if result.is_ok() {
             check.closed.get_or_insert_default().pop();
+            check.attempt = Attempt::Due;
+        } else {
+            check.attempt = Attempt::Failed(now.after(pause));
         }
+        check.error = result.err();
         self.mark_dirty(&instance.app_id);
     }
 
@@ -98,7 +107,7 @@ impl Services {
         let mut new = self.instances_of(id).filter(|(instance, _)| instance.version_ns >= config_ns);
         new.find_map(|(_, status)| {
             let port = status.route_check.closed_port()?;
-            let (_, error) = status.route_check.failure.as_ref()?;
+            let error = status.route_check.error.as_ref()?;
             Some(format!(
                 "its new instance accepts no connection at port {port}, to which its route leads ({error}); check `port` in x-mesita.ingress, and that the program listens on 0.0.0.0"
             ))
@@ -107,21 +116,16 @@ impl Services {
 }
 
 impl InstanceStatus {
-    fn begin_route_check(&mut self, framework_id: &FrameworkId) -> Option<Effect> {
-        let number = self.route_check.closed_port()?;
-        let Some(host) = self.addresses.first() else {
-            // The container has no network of its own.
-            self.route_check.closed = Some(Vec::new());
-            return None;
-        };
+    /// Connects as the ingress does: to a port of the host if the container has no network of its own.
+    fn route_check_at(&self, number: u16, framework_id: &FrameworkId) -> Effect {
+        let host = self.addresses.first().unwrap_or(&self.instance.host);
         let task = (framework_id.clone(), TaskId::new(&self.instance.task_id));
-        self.route_check.is_running = true;
-        Some(Effect::CheckRoute {
+        Effect::CheckRoute {
             task_id: self.instance.task_id.clone(),
             address: host_port(host, number),
-            port: TaskPort { task, number, is_host_port: false },
+            port: TaskPort { task, number, is_host_port: self.addresses.is_empty() },
             timeout: CONNECT_TIMEOUT,
-        })
+        }
     }
 }
 

@@ -251,7 +251,7 @@ impl Services {
         reasons.extend(self.image_load_reasons(id));
         reasons.extend(self.pause_reason(id));
         reasons.extend(self.departure_reasons(id));
-        reasons.extend(self.replica_reason(id));
+        reasons.extend(self.replica_reason(id, now));
         reasons.extend(self.app(id).and_then(overlap_warning));
         let unknown = self.of_app(id).filter(|(_, status)| !status.confirmed).count();
         if unknown > 0 {

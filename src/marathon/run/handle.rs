@@ -200,7 +200,9 @@ impl Handle {
             author: author.clone(),
         };
         if let (ProjectChange::Apply(apply), Some(ports)) = (&*change, &self.ports) {
-            ports.check(apply, self.registry.view().service()).await?;
+            let state = self.registry.view();
+            let has_other_nodes = ports.is_node && state.agents().nth(1).is_some();
+            ports.check(apply, state.service(), has_other_nodes).await?;
         }
         let mut warning = None;
         if matches!(*change, ProjectChange::Rollback(_)) {

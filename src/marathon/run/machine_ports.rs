@@ -13,6 +13,8 @@ use mesita_definitions::AppSpec;
 use mesita_definitions::routes::RequestedRoutes;
 use mesita_state::State;
 
+use crate::core::has_forwardable_ports;
+
 /// Where the node of this master listens for services.
 #[derive(Clone, Debug)]
 pub struct MachinePorts {
@@ -20,6 +22,8 @@ pub struct MachinePorts {
     pub ingress: Vec<SocketAddr>,
     /// The address of a published port that names none.
     pub default_address: IpAddr,
+    /// Whether other nodes can join. The agents of a laptop share one machine.
+    pub is_node: bool,
     /// Describes the program that holds a TCP port, unless that is mesita. Blocks.
     pub find_holder: fn(SocketAddr) -> Option<String>,
 }
@@ -34,19 +38,25 @@ struct NeededPort {
 
 const INGRESS_REMEDY: &str =
     "stop that program, or give the ingress other addresses with ingress.http_addr and ingress.https_addr";
-const REPLICA_REMEDY: &str = "stop that program, or choose another port";
+const PUBLISHED_REMEDY: &str = "stop that program, or choose another port";
 
 impl MachinePorts {
-    /// Checks the ports that the stored services do not ask for already.
+    /// Checks the ports that the stored services do not ask for already. If the cluster `has_other_nodes`, the proxy of each
+    /// listens on all published ports. On the only node, the launch fails for a port that is taken.
     ///
     /// # Errors
     /// Another program holds one.
-    pub(super) async fn check(&self, apply: &Apply, state: &State) -> Result<(), MarathonError> {
+    pub(super) async fn check(
+        &self,
+        apply: &Apply,
+        state: &State,
+        has_other_nodes: bool,
+    ) -> Result<(), MarathonError> {
         // The containers of Docker Compose end when their services are taken over.
         if apply.takes_over {
             return Ok(());
         }
-        for NeededPort { address, service, remedy } in self.needed(apply, state) {
+        for NeededPort { address, service, remedy } in self.needed(apply, state, has_other_nodes) {
             let find_holder = self.find_holder;
             let holder = tokio::task::spawn_blocking(move || find_holder(address)).await;
             let holder = holder.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
@@ -58,11 +68,11 @@ impl MachinePorts {
         Ok(())
     }
 
-    fn needed(&self, apply: &Apply, state: &State) -> Vec<NeededPort> {
+    fn needed(&self, apply: &Apply, state: &State, has_other_nodes: bool) -> Vec<NeededPort> {
         let mut needed = Vec::new();
         for service in &apply.services {
             let mut labels = service.app["labels"].as_object().into_iter().flatten();
-            if !labels.any(|(name, _)| name == REPLICA || name.starts_with("HAPROXY_")) {
+            if !has_other_nodes && !labels.any(|(name, _)| name == REPLICA || name.starts_with("HAPROXY_")) {
                 continue;
             }
             // The planning reports an app that cannot be read.
@@ -74,14 +84,15 @@ impl MachinePorts {
             // Another program may have taken the port of a replica while that was stopped.
             let starts_replica = app.replica.is_some() && app.instances() > 0;
             let stored = stored.filter(|stored| !starts_replica || stored.instances() > 0);
+            let ports_of = |app: &AppSpec| self.ports_of(app, has_other_nodes);
             let known: BTreeSet<SocketAddr> =
-                stored.iter().flat_map(|stored| self.ports_of(stored)).map(|port| port.address).collect();
-            needed.extend(self.ports_of(&app).into_iter().filter(|port| !known.contains(&port.address)));
+                stored.iter().flat_map(ports_of).map(|port| port.address).collect();
+            needed.extend(ports_of(&app).into_iter().filter(|port| !known.contains(&port.address)));
         }
         needed
     }
 
-    fn ports_of(&self, app: &AppSpec) -> Vec<NeededPort> {
+    fn ports_of(&self, app: &AppSpec, has_other_nodes: bool) -> Vec<NeededPort> {
         let name = app
             .replica
             .as_ref()
@@ -93,10 +104,17 @@ impl MachinePorts {
         if RequestedRoutes::of(app).routes().next().is_some() {
             ports.extend(self.ingress.iter().map(|address| port(*address, INGRESS_REMEDY)));
         }
-        for (address, number, _) in app.replica.iter().flat_map(|replica| &replica.ports) {
+        let of_replicas = app.replica.iter().flat_map(|replica| &replica.ports);
+        let mut published: Vec<_> = of_replicas.map(|(address, number, _)| (*address, *number)).collect();
+        if has_other_nodes && has_forwardable_ports(app) {
+            published.extend(
+                app.fixed_ports().filter_map(|one| Some((one.address(), one.number.try_into().ok()?))),
+            );
+        }
+        for (address, number) in published {
             ports.push(port(
-                SocketAddr::new(address.unwrap_or(self.default_address), *number),
-                REPLICA_REMEDY,
+                SocketAddr::new(address.unwrap_or(self.default_address), number),
+                PUBLISHED_REMEDY,
             ));
         }
         ports
@@ -125,6 +143,10 @@ mod tests {
     }
 
     async fn check(stored: Option<Value>, app: Value) -> Result<(), MarathonError> {
+        check_on(1, stored, app).await
+    }
+
+    async fn check_on(nodes: usize, stored: Option<Value>, app: Value) -> Result<(), MarathonError> {
         let mut state = State::default();
         let apps = Vec::from_iter(
             stored.map(|app| new_version("/shop/web".to_owned(), app.to_string().into_bytes(), 1, 1)),
@@ -136,10 +158,11 @@ mod tests {
         let ports = MachinePorts {
             ingress: vec![([0, 0, 0, 0], 80).into()],
             default_address: [0, 0, 0, 0].into(),
+            is_node: true,
             find_holder: |_| Some("the process apache2 (7)".to_owned()),
         };
         let services = vec![ServiceDefinition { app, ..ServiceDefinition::default() }];
-        ports.check(&Apply { services, ..Apply::default() }, &state).await
+        ports.check(&Apply { services, ..Apply::default() }, &state, nodes > 1).await
     }
 
     #[tokio::test]
@@ -173,5 +196,25 @@ mod tests {
             Ok(()),
             "its own container gives the port up"
         );
+    }
+
+    #[tokio::test]
+    async fn on_several_nodes_a_new_published_port_must_be_free_on_this_machine() {
+        let published = || {
+            let mut app = web(json!({ SERVICE: "web" }), 5432);
+            app["container"]["docker"]["parameters"] =
+                json!([{ "key": "network", "value": "name=shop_default" }]);
+            app
+        };
+        let Err(MarathonError::Exists(problem)) = check_on(3, None, published()).await else {
+            panic!("accepted")
+        };
+        assert!(problem.starts_with("web needs the port 0.0.0.0:5432, but the process"), "{problem}");
+        assert_eq!(
+            check_on(3, Some(published()), published()).await,
+            Ok(()),
+            "an earlier conflict blocks no update"
+        );
+        assert_eq!(check_on(1, None, published()).await, Ok(()), "the launch names the holder");
     }
 }

@@ -37,6 +37,7 @@ impl InstanceStatus {
             keeps_running: self.is_probed(),
             is_healthy_or_completed: self.is_healthy_or_completed(),
             is_ready: self.is_ready(),
+            has_closed_route: !self.has_ended() && self.route_check.closed_port().is_some(),
             health: self.health(),
             role: self.role(),
             agent_health_cause: self.agent_health_cause.as_deref(),

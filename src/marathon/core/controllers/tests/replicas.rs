@@ -232,6 +232,39 @@ fn an_update_stops_no_replica_while_the_agent_of_another_one_is_silent() {
 }
 
 #[test]
+fn a_drain_stops_no_replica_while_the_agent_of_another_one_is_silent() {
+    let mut nodes = healthy(&replicas(3)).nodes;
+    nodes.script.silent_agents = vec!["agent-a".to_owned()];
+    nodes.drain("b");
+    nodes.script.run_for(seconds(8));
+    assert_eq!(nodes.end_killed(), NONE);
+    nodes.assert_reason("/db-3", "runs on until node-a answers");
+    nodes.script.silent_agents.clear();
+    nodes.script.run_for(seconds(1));
+    assert_eq!(nodes.end_killed(), ["/db-3 on b"]);
+}
+
+#[test]
+fn a_move_stops_no_replica_while_the_agent_of_another_one_is_silent() {
+    let mut disks = healthy(&replicas(3));
+    disks.nodes.script.silent_agents = vec!["agent-b".to_owned()];
+    disks.nodes.begin(move_to_a("data-2")).expect("begun");
+    disks.run(8);
+    assert_eq!(disks.nodes.places(), "acb");
+    disks.nodes.assert_reason("/db-2", "runs on until node-b answers");
+    disks.nodes.script.silent_agents.clear();
+    disks.run(5);
+    assert_eq!(disks.nodes.places(), "aab");
+}
+
+#[test]
+fn a_restore_of_replicas_waits_for_no_ping() {
+    let mut disks = backed_up();
+    disks.nodes.script.silent_agents = vec!["agent-a".to_owned(), "agent-b".to_owned()];
+    assert_eq!(disks.transfer(restore("/db", false))["phase"], "starting");
+}
+
+#[test]
 fn a_new_leader_stops_no_replica_before_it_has_heard_of_all() {
     let mut nodes = healthy(&replicas(3)).nodes;
     nodes.script.new_term();

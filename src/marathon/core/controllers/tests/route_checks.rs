@@ -86,11 +86,42 @@ fn a_corrected_release_ends_the_instance_with_the_closed_port_first() {
 }
 
 #[test]
-fn nothing_waits_for_a_first_route_or_for_a_container_without_an_address() {
-    for (before, address) in [(&[][..], Some("10.0.0.2")), (&[80], None)] {
-        let mut nodes = serving(before);
-        nodes.deploy_routed(&[81], address);
-        assert_eq!(nodes.listen_at(&[]), NONE);
-        assert_eq!(nodes.end_killed().len(), 1, "{before:?}");
-    }
+fn nothing_waits_for_a_first_route() {
+    let mut nodes = serving(&[]);
+    nodes.deploy_routed(&[81], Some("10.0.0.2"));
+    assert_eq!(nodes.listen_at(&[]), NONE);
+    assert_eq!(nodes.end_killed().len(), 1);
+}
+
+#[test]
+fn a_container_without_an_address_must_listen_at_the_port_of_its_host() {
+    let mut nodes = serving(&[80]);
+    let release = nodes.deploy_routed(&[81], None);
+    let asked = nodes.listen_at(&[]);
+    assert!(["a:81", "b:81", "c:81"].contains(&asked[0].as_str()), "{asked:?}");
+    assert_eq!(nodes.end_killed(), NONE);
+    nodes.listen_at(&[81]);
+    assert_eq!(nodes.end_killed().len(), 1);
+    assert_eq!(nodes.script.verdict(release), Some(Verdict::Succeeded));
+}
+
+#[test]
+fn the_release_waits_for_the_port_after_the_old_instance_is_gone_and_under_a_new_leader() {
+    let mut nodes = serving(&[80]);
+    let old = nodes.script.tasks().remove(0);
+    let release = nodes.deploy_routed(&[81], None);
+    let new = nodes.script.tasks().into_iter().find(|task| *task != old).expect("a new task");
+    nodes.script.exit(&old, 1);
+    nodes.script.commit();
+    assert_eq!(nodes.script.verdict(release), None);
+    nodes.script.new_term();
+    nodes.tell_agents();
+    nodes.script.subscribe();
+    nodes.script.update_with(&new, TaskState::TaskRunning, |_| {});
+    nodes.script.commit();
+    assert_ne!(nodes.listen_at(&[]), NONE);
+    assert_eq!(nodes.script.verdict(release), None);
+    nodes.listen_at(&[81]);
+    nodes.script.commit();
+    assert_eq!(nodes.script.verdict(release), Some(Verdict::Succeeded));
 }
