@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesita_api::docker::{OtherContainer, Parameter};
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
@@ -28,6 +29,7 @@ use serde_json::json;
 
 use super::container_reuse::{action_in_same_containers, has_same_containers, in_stored_containers};
 use super::containers::{is_one_off, name_of, scale_of, service_id};
+use super::start_stop::volumes_generation_at;
 use crate::operations::{backup_warnings, check_declared_dumps};
 use crate::{ReleasesView, plan};
 
@@ -283,6 +285,7 @@ impl ReleaseDraft<'_> {
                 (stored.kept.is_some() && kept.inputs_hash != inputs_hash)
                     || !has_same_containers(&stored.definition, &app)
                     || self.has_changed_secret(&app.id)
+                    || self.shares_replaced_volumes(stored)
             }
             (Some(stored), Recreate::Never) => {
                 app = in_stored_containers(&app, stored);
@@ -358,6 +361,20 @@ impl ReleaseDraft<'_> {
     pub(super) fn has_changed_secret(&self, id: &str) -> bool {
         let is_own = |name: &str| name.split_once('/').is_some_and(|(folder, _)| folder == self.project);
         self.view.changed_secrets(id).iter().any(|name| is_own(name))
+    }
+
+    /// Whether a service mounts the unnamed volumes of another one (`volumes_from`), which has got new ones since.
+    fn shares_replaced_volumes(&self, stored: &AppSpec) -> bool {
+        let Some(config_ns) = self.view.config_ns(stored.id()) else { return false };
+        let group = project_group(self.project);
+        stored.parameters().any(|parameter| {
+            let Parameter::VolumesFrom { source: OtherContainer::Service(name), .. } = parameter else {
+                return false;
+            };
+            let mut others = self.view.apps_in(&group).filter_map(|id| self.apps.get(id));
+            let kept = others.find(|other| name_of(other) == name).and_then(|source| source.kept.as_ref());
+            kept.is_some_and(|kept| kept.volumes_generation > volumes_generation_at(config_ns))
+        })
     }
 
     /// Restarts the services that follow those whose containers are replaced (`restart: true` in `depends_on`).

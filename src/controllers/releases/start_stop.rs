@@ -136,7 +136,7 @@ impl ReleaseDraft<'_> {
 
     /// A generation of unnamed volumes that no service has had: each release has a later version than all before it.
     pub(super) fn new_volumes_generation(&self) -> u64 {
-        self.version_ns.unsigned_abs() / 1_000_000
+        volumes_generation_at(self.version_ns)
     }
 
     /// The generation of the unnamed volumes for a service that has no app. After `mesita stop`, each command finds the volumes
@@ -231,4 +231,9 @@ impl ReleaseDraft<'_> {
     fn config_ns(&self, app: &AppSpec) -> i64 {
         self.state.apps().get(app.id()).map_or(0, |entry| entry.current.last_config_change_ns)
     }
+}
+
+/// The generation of the unnamed volumes that a release with this version creates.
+pub(super) fn volumes_generation_at(version_ns: i64) -> u64 {
+    version_ns.unsigned_abs() / 1_000_000
 }

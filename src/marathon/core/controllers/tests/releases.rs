@@ -328,6 +328,25 @@ fn a_one_off_task_of_v2_ends_with_its_client_only_if_that_renews_a_lease() {
 }
 
 #[test]
+fn a_service_follows_the_new_unnamed_volumes_of_the_one_whose_volumes_it_shares() {
+    let data = || service("data", 1, "");
+    let mut user = service("user", 1, "");
+    let parameters = json!([{ "key": "volumes-from", "value": "service:data" }]);
+    user.app["container"] = json!({ "type": "DOCKER", "docker": { "image": "x", "parameters": parameters } });
+    let mut script = Script::with_project(&[data(), user.clone()]);
+    let mut up = |services: &[ServiceDefinition]| {
+        script.run_for(seconds(1));
+        let actions = script.release(&apply(services)).actions;
+        script.start_all();
+        actions.get("user").copied()
+    };
+    let both = [data(), user];
+    assert_eq!(up(&both), Some(ServiceAction::Keep));
+    up(&[ServiceDefinition { recreate: Recreate::Always, renews_volumes: true, ..data() }]);
+    assert_eq!([up(&both), up(&both)], [ServiceAction::Recreate, ServiceAction::Keep].map(Some));
+}
+
+#[test]
 fn services_of_v2_are_taken_over_without_a_restart() {
     let (mut script, tasks) = Script::running(&[definition("web", 2, "")]);
     let receipt = script.release(&apply(&[service("web", 2, "")]));
