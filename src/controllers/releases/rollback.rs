@@ -59,6 +59,8 @@ pub(super) enum RollbackError {
     UnreadableRecord(#[from] serde_json::Error),
     #[error("the services have the definitions of release {0} already")]
     NothingToUndo(u64),
+    #[error("the services have the definitions of release {release} already, and {warning}")]
+    OnlySecretsDiffer { release: u64, warning: String },
     #[error("{0}")]
     PlanRefused(MarathonError),
     #[error("release {release} cannot run: {problem}")]
@@ -93,6 +95,7 @@ impl<'a> ReleaseDraft<'a> {
             }
         }
         self.restart_followers(replaced, Followers::All);
+        self.warnings.extend(secret_warning(self.view, self.project));
         let restored: BTreeSet<&str> = services.iter().map(AppSpec::id).collect();
         for app in self.selected(None).iter().filter(|app| !restored.contains(app.id())) {
             self.remove(app);
@@ -167,13 +170,6 @@ impl<'a> ReleaseDraft<'a> {
             // With their hash, later tasks start these containers again.
             let kept = KeptContainer { hash: old.hash.clone(), ..new.clone() };
             self.put(restored.definition.clone(), Some(kept), ServiceAction::Recreate);
-            // The new value may be why the release has failed, so it is no reason to end instances that work.
-            if self.has_changed_secret(recorded.id()) {
-                self.warnings.push(format!(
-                    "{} runs on with the earlier value of a secret, but a new instance gets the present one; if that is wrong, deploy the right one",
-                    name_of(recorded)
-                ));
-            }
         }
         self.survivors.len() - before
     }
@@ -190,6 +186,20 @@ impl<'a> ReleaseDraft<'a> {
                 .push(format!("{name} mounts {paths} from its machine, which a rollback does not change"));
         }
     }
+}
+
+/// Names the secrets of which running instances have an earlier value. The new one may be why a release has failed, and then
+/// the service is down after its next crash or reboot.
+fn secret_warning(view: &dyn ReleasesView, project: &str) -> Option<String> {
+    let group = project_group(project);
+    let names: BTreeSet<&str> = view.apps_in(&group).flat_map(|id| view.changed_secrets(id)).collect();
+    if names.is_empty() {
+        return None;
+    }
+    let names = Vec::from_iter(names).join(", ");
+    Some(format!(
+        "no rollback restores the secret {names}: the next restart or reboot gets its new value, so set or deploy the right one if that is wrong"
+    ))
 }
 
 /// Proposes the rollback of a failed release, if that asks for one. One command records the verdict and the rollback, so that
@@ -223,7 +233,10 @@ pub(super) fn roll_back_failure(
     let is_same =
         |old: &AppSpec| view.stored_apps().get(old.id()).is_some_and(|new| differences(old, new).is_empty());
     if services.iter().all(is_same) && release.order.started.len() <= services.len() {
-        return Err(RollbackError::NothingToUndo(target.number));
+        return Err(match secret_warning(view, &release.project) {
+            Some(warning) => RollbackError::OnlySecretsDiffer { release: target.number, warning },
+            None => RollbackError::NothingToUndo(target.number),
+        });
     }
     let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
     let id = context.rng.uuid().to_string();
@@ -249,6 +262,9 @@ pub(super) fn roll_back_failure(
                 problem: problem.clone(),
             });
         }
+    }
+    if let Some(warning) = secret_warning(view, &release.project) {
+        failure.message.push_str(&format!("; {warning}"));
     }
     if let Some(new) = &mut plan.release {
         let verdict = json!(Verdict::Failed(failure)).to_string();

@@ -275,14 +275,15 @@ fn a_rollback_keeps_the_instance_that_the_failed_release_has_not_replaced() {
     }
 }
 
-#[test]
-fn a_rollback_keeps_the_instance_that_works_with_the_earlier_value_of_a_secret() {
-    let with_secret = |command: &str| {
-        let mut web = web(command, &[]);
-        web.app["secrets"] = json!({ "key": { "source": "shop/key" } });
-        web.app["env"]["KEY"] = json!({ "secret": "key" });
-        web
-    };
+fn web_with_secret(command: &str) -> ServiceDefinition {
+    let mut web = web(command, &[]);
+    web.app["secrets"] = json!({ "key": { "source": "shop/key" } });
+    web.app["env"]["KEY"] = json!({ "secret": "key" });
+    web
+}
+
+/// A project whose release 2 has succeeded, and whose secret has changed since.
+fn with_changed_secret() -> Script {
     let store = |script: &mut Script| {
         script.run_for(seconds(1));
         let changed_ns = script.now.wall.nanos();
@@ -293,20 +294,44 @@ fn a_rollback_keeps_the_instance_that_works_with_the_earlier_value_of_a_secret()
     let mut script = Script::with_project(&[service("db", 1, "")]);
     script.core.has_copy_records = true;
     store(&mut script);
-    let good = script.deploy(&deployment(&[with_secret("good")], false));
-    let tasks = script.tasks_of("/shop/web");
+    script.deploy(&deployment(&[web_with_secret("good")], false));
     store(&mut script);
-    script.release(&deployment(&[with_secret("bad")], true));
+    script
+}
+
+#[test]
+fn a_rollback_keeps_the_instance_that_works_with_the_earlier_value_of_a_secret() {
+    let mut script = with_changed_secret();
+    let tasks = script.tasks_of("/shop/web");
+    script.release(&deployment(&[web_with_secret("bad")], true));
     script.launch_all();
     assert_eq!((script.take_launches().len(), script.take_kills().len()), (1, 0));
 
-    let receipt = script.release(&rollback(Some(good)));
+    let receipt = script.release(&rollback(Some(2)));
     script.start_all();
     assert_eq!(script.tasks_of("/shop/web"), tasks);
-    assert!(
-        receipt.warnings.concat().contains("web runs on with the earlier value of a secret"),
-        "{receipt:?}"
-    );
+    assert!(receipt.warnings.concat().contains("no rollback restores the secret shop/key"), "{receipt:?}");
+}
+
+#[test]
+fn a_failed_release_names_the_changed_secret_that_its_rollback_leaves() {
+    for command in ["good", "bad"] {
+        let mut script = with_changed_secret();
+        let services = vec![web_with_secret(command)];
+        let apply = Apply {
+            services,
+            goal: Goal::Settled,
+            rolls_back: true,
+            timeout_seconds: Some(5),
+            ..Apply::default()
+        };
+        let release = script.release(&ProjectChange::Apply(apply)).release;
+        script.launch_all();
+        script.run_for(seconds(10));
+        script.commit();
+        let Some(Verdict::Failed(failure)) = script.verdict(release) else { panic!("no failure") };
+        assert!(failure.message.contains("no rollback restores the secret shop/key"), "{failure}");
+    }
 }
 
 #[test]
