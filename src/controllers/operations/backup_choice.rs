@@ -76,6 +76,14 @@ pub(super) fn choice_warnings(view: &dyn ClusterView, name: &str, chosen: &Backu
     }
     if let Some(failure) = &chosen.verification_failure {
         warnings.push(format!("the verification of the backup {} has failed: {failure}", chosen.number));
+    } else if let Some(last) = last_backup(view, name)
+        && last.number > chosen.number
+        && last.verification_failure.is_some()
+    {
+        warnings.push(format!(
+            "the later backup {0} has failed its verification; `--from {0}` restores it all the same",
+            last.number
+        ));
     }
     warnings
 }

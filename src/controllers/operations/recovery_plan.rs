@@ -184,19 +184,27 @@ fn is_unnamed(view: &dyn ClusterView, name: &str) -> bool {
     !is_named && view.records().volume(name).kind() == VolumeKind::Docker
 }
 
-/// The backup from which a lost volume returns: the last one with its present data in a store that is within reach.
+/// The backup from which a lost volume returns: the last one with its present data in a store that is within reach. If
+/// that has failed its verification, the last one that has passed it.
 pub(super) fn recovery_backup<'a>(view: &'a dyn ClusterView, name: &str) -> Option<&'a Backup> {
     if let Some(origin) = data_origin(view, name)
         && usable_store(view, &origin.backup.file.store).is_ok()
     {
         return Some(origin.backup);
     }
-    all_backups(view).into_iter().rfind(|backup| {
+    let mut usable = all_backups(view);
+    usable.retain(|backup| {
         !backup.is_of_old_copy
             && !backup.is_of_earlier_volume
             && backup.volumes.iter().any(|volume| volume == name)
             && usable_store(view, &backup.file.store).is_ok()
-    })
+    });
+    let last = usable.pop()?;
+    if last.verification_failure.is_none() {
+        return Some(last);
+    }
+    let has_passed = |backup: &&Backup| backup.verified.is_some() && backup.verification_failure.is_none();
+    Some(usable.into_iter().rfind(has_passed).unwrap_or(last))
 }
 
 /// A machine on which the services of a group can run. If they still have a volume somewhere, it is that one.

@@ -250,6 +250,10 @@ pub(super) fn new_replacement(
     }
     warnings.extend(snapshot_waits(view, &group));
     for id in &group.services {
+        if view.statuses(id).any(|status| status.instance.end.as_ref().is_some_and(|end| !end.succeeded)) {
+            warnings
+                .push(format!("{id} has failed, and stays down on the new data until `mesita start {id}`"));
+        }
         let left = other_volumes(view, id, &group.volumes).find(|(_, machine)| machine.host != to.host);
         if let Some((name, machine)) = left {
             warnings.push(format!(

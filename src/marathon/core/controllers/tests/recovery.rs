@@ -315,6 +315,34 @@ fn a_restore_fails_if_its_service_fails_and_is_not_restarted() {
 }
 
 #[test]
+fn a_restore_says_that_a_service_stays_down_which_has_failed_before() {
+    let (mut disks, _) = starting_after_restore("no");
+    let script = &mut disks.nodes.script;
+    script.exit(&script.tasks_of("/db")[0], 1);
+    disks.run(3);
+    let warnings = disks.transfer(restore_from(1))["warnings"].to_string();
+    assert!(warnings.contains("stays down on the new data until `mesita start /db`"), "{warnings}");
+}
+
+#[test]
+fn a_lost_volume_returns_from_a_verified_backup_if_the_last_one_has_failed_its_verification() {
+    let verify = || TransferRequest::Verify { volume: "data".to_owned(), backup: None, command: None };
+    for (has_verified_one, wanted) in [(true, 1), (false, 2)] {
+        let mut disks = Disks::with_database();
+        disks.transfer(backup("data"));
+        if has_verified_one {
+            disks.transfer(verify());
+        }
+        disks.transfer(backup("data"));
+        disks.fault = |step| {
+            matches!(step, Step::Verify { .. }).then(|| OrderState::Failed(TransferError::lasting("no rows")))
+        };
+        disks.transfer(verify());
+        assert_eq!(disks.lose("a").restores[0].backup, wanted);
+    }
+}
+
+#[test]
 fn neither_advice_nor_a_restore_takes_another_volume_back_unannounced() {
     let mut disks = Disks::running(&[mounting("/db", &["data:/data", "log:/log"])]);
     disks.transfer(backup("data"));
