@@ -62,6 +62,8 @@ pub(super) async fn remove(arguments: RemoveArgs, target: &Target, printer: Prin
     // The node is removed even if this request for warnings fails.
     if let Ok(status) =
         client.get(PATH).await.map_err(ClientError::from).and_then(|reply| read::<ClusterStatus>(&reply))
+        // A removed master knows no leader any more, which says nothing about the others.
+        && status.masters.iter().any(|master| master.role == "leader")
     {
         lines.extend(status.warnings.iter().map(|warning| format!("warning: {warning}")));
     }
