@@ -23,13 +23,14 @@ use crate::local::project_state::{GeneratedFilesPolicy, ProjectState};
 use crate::local::spawn::WhenUnused;
 use crate::local::stop::Shutdown;
 use crate::local::{held_ports, spawn, stop};
-use crate::rollout::Rollout;
+use crate::replaced_secrets::ReplacedSecrets;
+use crate::rollout::{Rollout, SentApps};
 use crate::settings_error::settings_error;
 use crate::sources::{ComposeServices, Definitions};
 use crate::start::{self, Destination, Start};
 use crate::workload::Workload;
 
-/// Time for which `up` and `deploy` let services without a health check run before they count as started. Most programs that cannot start
+/// Time for which `up`, `deploy` and tests let services without a health check run before they count as started. Most programs that cannot start
 /// end earlier.
 pub const MIN_RUN_TIME: Duration = Duration::from_secs(1);
 
@@ -69,7 +70,7 @@ impl DeploymentPlan {
         Ok(plan)
     }
 
-    /// Sends the apps, as [`Rollout::send`] does.
+    /// Sends the apps, as `Rollout::send` does.
     ///
     /// # Errors
     /// The cluster refuses the apps, or does not answer.
@@ -81,8 +82,9 @@ impl DeploymentPlan {
         reporter: &'a dyn Reporter,
     ) -> Result<SentPlan<'a>> {
         let refusals = RefusalWatch::begin(services, self.compose.clone()).await?;
-        let change = Box::pin(self.rollout.send(services, &self.apps, force, timeout, reporter)).await?;
-        Ok(SentPlan { change, services, refusals, reporter })
+        let SentApps { change, secrets } =
+            Box::pin(self.rollout.send(services, &self.apps, force, timeout, reporter)).await?;
+        Ok(SentPlan { change, secrets, services, refusals, reporter })
     }
 }
 
@@ -90,6 +92,7 @@ impl DeploymentPlan {
 pub struct SentPlan<'a> {
     /// What the cluster does.
     pub change: Change,
+    secrets: ReplacedSecrets,
     services: &'a MarathonClient,
     refusals: RefusalWatch<'a>,
     reporter: &'a dyn Reporter,
@@ -119,7 +122,11 @@ impl SentPlan<'_> {
     pub async fn settled(&self, timeout: Duration) -> Result<(), UpError> {
         let waiting = wait::settled(self.services, &self.change, timeout, self.reporter);
         let waited = self.refusals.during(waiting).await.map_err(UpError::OtherOwner)?;
-        waited.map_err(UpError::Deployment)
+        let Err(mut error) = waited else { return Ok(()) };
+        if let Some(release) = &self.change.release {
+            error = Box::pin(self.secrets.put_back(error, self.services, release, self.reporter)).await;
+        }
+        Err(UpError::Deployment(error))
     }
 
     /// Shows the progress, and outlasts crash loops until the timeout ([`wait::with_progress`]).

@@ -30,6 +30,7 @@ pub mod operations;
 pub mod orphans;
 pub mod owners;
 pub mod release;
+mod replaced_secrets;
 pub mod rollout;
 pub mod run;
 pub mod selection;

@@ -20,6 +20,7 @@ use mesita_registry::core::{RECORDS_COPIES, RECORDS_PROJECTS};
 use super::app_files::shared_route_warnings;
 use super::orphans::OrphanPolicy;
 use super::release::{self, ReleaseOptions};
+use super::replaced_secrets::ReplacedSecrets;
 use super::shipment::ProjectSecrets;
 use super::sources::Definitions;
 use super::workload::{Workload, documents};
@@ -41,6 +42,14 @@ pub struct Rollout {
     pub(crate) secrets: ProjectSecrets,
 }
 
+/// Apps that the cluster has accepted.
+pub(crate) struct SentApps {
+    /// What the cluster does.
+    pub(crate) change: Change,
+    /// The values that a rollback needs again. Empty unless the cluster rolls the release back if it fails.
+    pub(crate) secrets: ReplacedSecrets,
+}
+
 impl Rollout {
     /// What sends the apps of these definitions to a cluster.
     pub fn of(definitions: &Definitions) -> Self {
@@ -57,14 +66,14 @@ impl Rollout {
     ///
     /// # Errors
     /// The cluster refuses the apps, or does not answer.
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         services: &MarathonClient,
         apps: &[Workload],
         force: bool,
         timeout: Duration,
         reporter: &dyn Reporter,
-    ) -> Result<Change> {
+    ) -> Result<SentApps> {
         check_masters_know(services, apps, reporter).await?;
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
             let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
@@ -76,7 +85,7 @@ impl Rollout {
                 timeout_seconds: Some(timeout.as_secs()),
                 ..self.request(loaded, &client, apps).await?
             };
-            Box::pin(self.secrets.store_for(&client, &apply)).await?;
+            let replaced = Box::pin(self.secrets.store_for(&client, &apply)).await?;
             let list = services.list().await?;
             let mut sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
             // An earlier version knows no minimum run time. Its verdict then counts only for a monitored release.
@@ -89,6 +98,8 @@ impl Rollout {
                 for warning in &receipt.warnings {
                     reporter.warning(warning);
                 }
+                let rolls_back = receipt.monitoring.as_ref().is_some_and(|monitoring| monitoring.rolls_back);
+                let secrets = if rolls_back { replaced } else { ReplacedSecrets::default() };
                 let longest =
                     receipt.monitoring.and_then(|monitoring| monitoring.periods_ms.into_values().max());
                 let project = loaded.project.name.clone();
@@ -96,7 +107,7 @@ impl Rollout {
                 let release = AwaitedRelease { project, number: receipt.release, monitor };
                 let verdict_counts = monitor.is_some() || apply.min_run_ms.is_some();
                 let release = if verdict_counts { Some(release) } else { None };
-                return Ok(Change { release, min_run: self.min_run, ..change });
+                return Ok(SentApps { change: Change { release, min_run: self.min_run, ..change }, secrets });
             }
         }
         if self.rolls_back || self.monitor.is_some() {
@@ -112,10 +123,13 @@ impl Rollout {
         let documents = documents(apps);
         let change = services.deploy(&documents, force, reporter).await?;
         services.end_launch_delays(&documents).await?;
-        Ok(Change { min_run: self.min_run, ..change })
+        Ok(SentApps {
+            change: Change { min_run: self.min_run, ..change },
+            secrets: ReplacedSecrets::default(),
+        })
     }
 
-    /// What the cluster would answer to [`Rollout::send`]. `None` if that would use `/v2`, which has no dry run, or if the request
+    /// What the cluster would answer to `Rollout::send`. `None` if that would use `/v2`, which has no dry run, or if the request
     /// is not known without an engine.
     ///
     /// # Errors

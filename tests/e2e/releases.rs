@@ -128,6 +128,34 @@ fn a_healthy_container_outlives_its_failed_successor_and_gets_its_name_back() {
 }
 
 #[test]
+fn a_failed_deploy_puts_the_earlier_value_of_a_secret_back() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let data = shop.path().join("node");
+    let node = Node::of(&data, command(&data, &["--bootstrap"]).env("MESITA_RUN_ID", own_run_id()));
+    let run = |arguments: &[&str]| shop.run(&[&["--addr", &node.master()], arguments].concat());
+    let deploy = |key: &str, version: &str| {
+        std::fs::write(shop.path().join("key"), key).expect("written");
+        let more = json!({ "secrets": ["key"], "environment": { "VERSION": version }, "restart": "always" });
+        let web = shop.service("grep -q good /run/secrets/key && exec sleep 1000", more);
+        shop.save(&json!({ "services": { "web": web }, "secrets": { "key": { "file": "key" } } }));
+        run(&["deploy", "--rollback", "--monitor", "2s"])
+    };
+    assert!(deploy("good", "1").status.success());
+    // First only the secret changes, and then the definition, too.
+    for version in ["1", "2"] {
+        let failed = deploy("bad", version);
+        let said = String::from_utf8_lossy(&failed.stderr);
+        assert!(!failed.status.success() && said.contains("/key is stored again"), "{said}");
+        assert!(run(&["restart", "web"]).status.success());
+        assert_eq!(
+            run(&["exec", "web", "sh", "-c", "cat /run/secrets/key; echo $VERSION"]).stdout,
+            b"good1\n"
+        );
+    }
+    assert!(run(&["down"]).status.success());
+}
+
+#[test]
 fn the_version_that_served_returns_after_a_crash_beside_a_failed_release() {
     let Some(shop) = ComposeFolder::new() else { return };
     let data = shop.path().join("node");

@@ -198,7 +198,7 @@ fn secret_warning(view: &dyn ReleasesView, project: &str) -> Option<String> {
     }
     let names = Vec::from_iter(names).join(", ");
     Some(format!(
-        "no rollback restores the secret {names}: the next restart or reboot gets its new value, so set or deploy the right one if that is wrong"
+        "the cluster keeps no earlier value of the secret {names}: unless that is stored again, the next restart or reboot gets the new one"
     ))
 }
 

@@ -119,7 +119,11 @@ impl ServiceRun {
     ) -> Result<Exit> {
         let lock = self.lock.take();
         let services = MarathonClient::new(target)?;
-        let missing = not_started(self.dependencies.clone(), &services.list().await?);
+        let deployed = services.list().await?;
+        let missing = not_started(self.dependencies.clone(), &deployed);
+        if deployed.iter().any(|service| service.project.as_deref() == target.project()) {
+            Box::pin(self.plan.rollout.secrets.keep_only_new(&services, reporter)).await?;
+        }
         let mut ids = BTreeSet::from([self.task.id.clone()]);
         ids.extend(missing.iter().map(|app| app.id().to_owned()));
         // Only the start of a dependency can collide with a container of Docker Compose or of another cluster.

@@ -11,11 +11,11 @@ use std::path::Path;
 use mesita_api::projects::{Apply, ProjectChange};
 use mesita_api::secrets::{MAX_SECRET_BYTES, SecretValue};
 use mesita_client::cluster::target::Target;
-use mesita_client::services::client::MarathonClient;
+use mesita_client::services::client::{MarathonClient, if_found};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::services::secret_value::value_of;
 use mesita_client::services::secrets::{decoded, path, store};
-use mesita_client::{Exit, Result};
+use mesita_client::{Exit, Reporter, Result};
 use mesita_compose::apps::take_secrets_from_store;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::FileContent;
@@ -23,6 +23,7 @@ use mesita_images::archives::ClusterArchives;
 
 use super::deploy_context;
 use super::mounts::DeployContext;
+use crate::replaced_secrets::ReplacedSecrets;
 
 /// The values of the secrets that the services of a project mount, by their names in the store.
 #[derive(Clone, Debug, Default)]
@@ -55,19 +56,49 @@ impl ProjectSecrets {
         Ok(())
     }
 
+    /// Forgets the values that would replace those in the store, and warns of them. A one-off task must not change what the
+    /// deployed services get at their next start.
+    ///
+    /// # Errors
+    /// The cluster does not show a value.
+    pub(crate) async fn keep_only_new(
+        &mut self,
+        services: &MarathonClient,
+        reporter: &dyn Reporter,
+    ) -> Result<()> {
+        for (name, value) in std::mem::take(&mut self.0) {
+            let Some(answer) = if_found(services.get(&path(&name)?).await)? else {
+                self.0.insert(name, value);
+                continue;
+            };
+            if decoded(&answer)? != value.bytes() {
+                reporter.warning(&format!(
+                    "the task gets the deployed value of the secret {name}, which differs from yours; `mesita deploy` changes it"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Stores the values that have changed. Before it replaces one, it asks whether the cluster would accept the release.
+    /// Returns the earlier values.
     ///
     /// # Errors
     /// The cluster would refuse the release, or the store refuses a value.
-    pub(crate) async fn store_for(&self, client: &ProjectClient, apply: &Apply) -> Result<()> {
+    pub(crate) async fn store_for(&self, client: &ProjectClient, apply: &Apply) -> Result<ReplacedSecrets> {
         let mut changed = Self::default();
+        let mut replaced = ReplacedSecrets::default();
         let mut replaces_one = false;
         for (name, value) in &self.0 {
             match client.services().get(&path(name)?).await.and_then(|answer| decoded(&answer)) {
                 Ok(stored) if stored == value.bytes() => continue,
                 Err(error) if error.exit == Exit::NotFound => {}
+                Ok(stored) => {
+                    replaces_one = true;
+                    replaced.add(name, SecretValue::new(stored), value.clone());
+                }
                 // A value that the cluster does not show may differ.
-                Ok(_) | Err(_) => replaces_one = true,
+                Err(_) => replaces_one = true,
             }
             changed.0.insert(name.clone(), value.clone());
         }
@@ -76,7 +107,8 @@ impl ProjectSecrets {
             let change = ProjectChange::Apply(Apply { min_run_ms: None, ..apply.clone() });
             if_allowed(client.dry_run(&change).await)?;
         }
-        changed.store(client.services()).await
+        changed.store(client.services()).await?;
+        Ok(replaced)
     }
 }
 
@@ -144,7 +176,7 @@ mod tests {
     use mesita_compose::reader::Request;
 
     use super::*;
-    use crate::fixtures_tests::serve;
+    use crate::fixtures_tests::{RecordingReporter, serve};
 
     const COMPOSE: &str = "
 name: shop
@@ -222,6 +254,24 @@ secrets:
     async fn unchanged_and_new_secrets_need_no_dry_run() {
         assert_eq!(store_in(StatusCode::OK, "new").await, (true, Vec::new()));
         assert_eq!(store_in(StatusCode::NOT_FOUND, "").await, (true, vec!["store"]));
+    }
+
+    #[tokio::test]
+    async fn a_one_off_task_adds_secrets_but_replaces_none() {
+        let answer = |uri: Uri| {
+            let status = if uri.path().ends_with("/new") { StatusCode::NOT_FOUND } else { StatusCode::OK };
+            std::future::ready((status, r#"{ "value": "deployed" }"#))
+        };
+        let services = serve(Router::new().fallback(answer)).await;
+        let values = [("shop/new", "mine"), ("shop/same", "deployed"), ("shop/other", "mine")];
+        let mut secrets = ProjectSecrets(
+            values.map(|(name, value)| (name.to_owned(), SecretValue::new(value.into()))).into(),
+        );
+        let reporter = RecordingReporter::default();
+        secrets.keep_only_new(&services, &reporter).await.expect("answered");
+        assert_eq!(Vec::from_iter(secrets.0.keys()), ["shop/new"]);
+        let warnings = reporter.warnings();
+        assert!(warnings.len() == 1 && warnings[0].contains("secret shop/other"), "{warnings:?}");
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
 use crate::local::project_state::ProjectState;
 use crate::rollout::Rollout;
 use crate::sources::Definitions;
-use crate::workload::Workload;
+use crate::workload::{Workload, docker_of};
 
 /// Folder in the state directory with the files of `sync+restart`.
 const COPIES: &str = "watched";
@@ -65,7 +65,7 @@ impl<'a> Deployer<'a> {
         }
     }
 
-    /// Deploys the apps that changed, and those of `rebuilt` services. Treats services that are gone from the definitions
+    /// Deploys the apps that changed, and those with the images of `rebuilt` services. Treats services that are gone from the definitions
     /// as `definitions` says.
     ///
     /// # Errors
@@ -77,17 +77,8 @@ impl<'a> Deployer<'a> {
         rebuilt: &BTreeSet<String>,
     ) -> Result<()> {
         self.rollout = Rollout::keeping_orphans(definitions);
-        let mut deployed = Vec::new();
-        let mut changed = Vec::new();
-        for app in &apps {
-            let is_changed = !self.apps.contains(app);
-            if is_changed {
-                changed.push(name_of(app));
-            }
-            if is_changed || rebuilt.contains(name_of(app)) {
-                deployed.push(app.clone());
-            }
-        }
+        let deployed = outdated(&self.apps, &apps, rebuilt);
+        let changed = Vec::from_iter(apps.iter().filter(|app| !self.apps.contains(app)).map(name_of));
         if !deployed.is_empty() {
             self.deploy(&deployed).await?;
         }
@@ -113,10 +104,10 @@ impl<'a> Deployer<'a> {
 
     async fn deploy(&self, apps: &[Workload]) -> Result<()> {
         let mounted: Vec<Workload> = apps.iter().map(|app| self.with_mounts(app)).collect();
-        let change =
+        let sent =
             Box::pin(self.rollout.send(self.services, &mounted, true, DEPLOY_TIMEOUT, self.reporter)).await?;
         let names: Vec<&str> = apps.iter().map(name_of).collect();
-        self.report_end(names.join(", "), change);
+        self.report_end(names.join(", "), sent.change);
         Ok(())
     }
 
@@ -244,6 +235,17 @@ fn name_of(app: &Workload) -> &str {
     app.label(SERVICE).unwrap_or_else(|| app.id())
 }
 
+/// The apps that differ from those that run, or have the image of a `rebuilt` service.
+fn outdated(running: &[Workload], apps: &[Workload], rebuilt: &BTreeSet<String>) -> Vec<Workload> {
+    let image_of = |app: &Workload| Some(docker_of(app.as_app()?)?.image.clone());
+    let built = apps.iter().filter(|app| rebuilt.contains(name_of(app)));
+    let images: BTreeSet<String> = built.filter_map(image_of).collect();
+    let is_outdated = |app: &&Workload| {
+        !running.contains(app) || image_of(app).is_some_and(|image| images.contains(&image))
+    };
+    apps.iter().filter(is_outdated).cloned().collect()
+}
+
 #[cfg(test)]
 mod tests {
     use axum::Router;
@@ -278,5 +280,20 @@ mod tests {
         deployer.restart("/web", files.clone()).await.expect_err("the cluster refuses the mount");
         deployer.restart("/web", files).await.expect_err("a plain restart would lack the file");
         deployer.restart("/web", FileTargets::new()).await.expect("no mount is needed");
+    }
+
+    #[test]
+    fn each_user_of_a_rebuilt_image_is_deployed() {
+        let app = |name: &str, image: &str| {
+            let container = serde_json::json!({ "type": "DOCKER", "docker": { "image": image } });
+            let labels = serde_json::json!({ SERVICE: name });
+            let document = serde_json::json!({ "id": format!("/shop/{name}"), "container": container, "labels": labels });
+            Workload::of_document(&document).expect("an app")
+        };
+        let running =
+            [app("web", "shop"), app("worker", "shop"), app("db", "postgres"), app("cache", "redis:6")];
+        let apps = [&running[..3], &[app("cache", "redis:7")]].concat();
+        let deployed = outdated(&running, &apps, &["web".to_owned()].into());
+        assert_eq!(Vec::from_iter(deployed.iter().map(name_of)), ["web", "worker", "cache"]);
     }
 }

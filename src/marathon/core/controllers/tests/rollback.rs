@@ -310,7 +310,10 @@ fn a_rollback_keeps_the_instance_that_works_with_the_earlier_value_of_a_secret()
     let receipt = script.release(&rollback(Some(2)));
     script.start_all();
     assert_eq!(script.tasks_of("/shop/web"), tasks);
-    assert!(receipt.warnings.concat().contains("no rollback restores the secret shop/key"), "{receipt:?}");
+    assert!(
+        receipt.warnings.concat().contains("keeps no earlier value of the secret shop/key"),
+        "{receipt:?}"
+    );
 }
 
 #[test]
@@ -330,7 +333,7 @@ fn a_failed_release_names_the_changed_secret_that_its_rollback_leaves() {
         script.run_for(seconds(10));
         script.commit();
         let Some(Verdict::Failed(failure)) = script.verdict(release) else { panic!("no failure") };
-        assert!(failure.message.contains("no rollback restores the secret shop/key"), "{failure}");
+        assert!(failure.message.contains("keeps no earlier value of the secret shop/key"), "{failure}");
     }
 }
 
