@@ -12,6 +12,7 @@ use mesita_client::cluster::target::Target;
 use mesita_compose::reader::Loaded;
 use mesita_docker::containerizer::NO_SUBNET_LEFT;
 use mesita_docker::engine::{OwnContainer, is_podman};
+use mesita_project::apply::MIN_RUN_TIME;
 
 use super::addresses::{Forwarder, PortRange, PublishedPorts};
 use super::ci_container;
@@ -43,7 +44,8 @@ pub struct TestCluster {
     pub reporter: Arc<dyn Reporter + Send>,
 }
 
-/// Starts an isolated copy of a compose project, and returns when each service is healthy or has completed.
+/// Starts an isolated copy of a compose project, and returns when each service is healthy or has completed. A service without
+/// a health check must have run for [`MIN_RUN_TIME`].
 ///
 /// # Errors
 /// The files have mistakes, an image cannot be had, or a service fails or takes too long. Nothing is left then.
@@ -83,7 +85,8 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
         let address = gateway.unwrap_or(Ipv4Addr::LOCALHOST);
         let ports = ownership.ports.as_ref().map(|range| PublishedPorts { address, range: range.ports() });
         let definitions = TestDefinitions::new(loaded, options, ports, reporter).await?;
-        let deploying = deploy(&ownership, &remote, definitions.start_request());
+        let min_run_ms = u64::try_from(MIN_RUN_TIME.as_millis()).ok();
+        let deploying = deploy(&ownership, &remote, Apply { min_run_ms, ..definitions.start_request() });
         remote.within(timeout, "the project to be healthy", deploying).await?;
         let deployment = Deployment {
             remote: remote.clone(),

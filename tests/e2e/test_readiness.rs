@@ -99,6 +99,20 @@ fn a_job_that_fails_fails_the_start() {
 }
 
 #[test]
+fn a_service_without_a_health_check_that_ends_at_once_fails_the_start() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    // The sleep is the start of the program.
+    let cache = shop.service("sleep 0.1; echo no such option; exit 3", json!({}));
+    shop.save(&json!({ "services": { "cache": cache } }));
+    let plain = shop.run(&["with", "compose.yaml", "--", "echo", "the test has run"]);
+    let plain =
+        (plain.status.code(), String::from_utf8_lossy(&[plain.stdout, plain.stderr].concat()).into_owned());
+    for (code, said) in [with_copy(&shop, "echo the test has run"), plain] {
+        assert!(code == Some(125) && said.contains("no such option") && !said.contains("has run"), "{said}");
+    }
+}
+
+#[test]
 fn a_checkpoint_names_what_it_lacks_and_neither_an_interrupt_nor_a_cut_file_does_harm() {
     let Some(shop) = ComposeFolder::new() else { return };
     std::fs::create_dir(shop.path().join("signs")).expect("a folder");

@@ -81,7 +81,7 @@ async fn unfinished_others(services: &MarathonClient, service: &Service) -> Resu
 
 /// The last output of the task that ended last although the service still needed it, as further lines of a message. Empty if no
 /// task ended, or if it wrote nothing.
-pub(crate) async fn output_of_last_task(services: &MarathonClient, service_id: &str) -> String {
+pub async fn output_of_last_task(services: &MarathonClient, service_id: &str) -> String {
     let lines = async {
         let Some(source) = last_ended(services.explanation(service_id).await?) else { return Ok(Vec::new()) };
         Ok::<_, ClientError>(shown_output(&last_output(services, &source).await?))

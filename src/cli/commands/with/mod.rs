@@ -19,7 +19,8 @@ use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
 use mesita_os::watched::Parent;
-use mesita_project::apply::DeploymentPlan;
+use mesita_project::apply::{DeploymentPlan, MIN_RUN_TIME};
+use mesita_project::deployments::explanation::output_of_last_task;
 use mesita_project::deployments::wait::DeploymentFailure;
 use mesita_project::foreign_owner::{self, Starter};
 use mesita_project::sources::{Definitions, Sources};
@@ -113,6 +114,9 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     // Dropped when the cluster has ended.
     let _files = definitions.as_ref().and_then(Definitions::hold_files);
     let mut plan = definitions.as_ref().map(DeploymentPlan::of).unwrap_or_default();
+    if plan.rollout.compose.is_some() && !arguments.fake {
+        plan.rollout.min_run = MIN_RUN_TIME;
+    }
     plan.apps = match definitions {
         Some(definitions) => tokio::select! {
             apps = Box::pin(prepare(definitions, arguments.fake, printer)) => apps.map_err(as_own_failure)?,
@@ -285,7 +289,12 @@ async fn begin(
         let settled = sent.with_progress(timeout).await;
         if let Err(failure) = settled {
             let lacks_secret = lacks_secret(&failure, &plan.apps);
-            let error = failure.in_own_cluster(&services, &sent.change, timeout).await;
+            let output = match &failure {
+                DeploymentFailure::Blocked { service, .. } => output_of_last_task(&services, service).await,
+                _ => String::new(),
+            };
+            let mut error = failure.in_own_cluster(&services, &sent.change, timeout).await;
+            error.message.push_str(&output);
             return Err(if lacks_secret { error.hint(SECRETS_HINT) } else { error });
         }
     }
