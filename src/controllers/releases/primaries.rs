@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use mesita_api::projects::{FailureCause, Goal, ReleaseFailure, Verdict};
 use mesita_base::time::{Mono, seconds_capped};
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, ids};
+use mesita_state::ReleaseOrder;
 
 use super::progress::{OpenRelease, Releases};
 use crate::replicas::{has_primary, primary_problem, replicas_of, role_of};
@@ -20,6 +21,9 @@ const MIN_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_WAIT: Duration = Duration::from_secs(3_600);
 /// Time in which the result of a check reaches the leader.
 const REPORT_TIME: Duration = Duration::from_secs(1);
+
+/// Time in which a primary notices that it has lost its majority. MongoDB steps down after 10 s by default.
+const STEP_DOWN_TIME: Duration = Duration::from_secs(15);
 
 /// The wait of a release that lacks nothing but its primaries.
 #[derive(Debug)]
@@ -78,9 +82,18 @@ impl Releases {
             return Some(service_failure(app, format!("after {} s, {problem}", timeout.as_secs())));
         }
         let elected = now.since(*clock.elected_since.get_or_insert(now));
-        let is_settled = services.values().all(|app| elected >= time_for_reports(view, app, release));
+        let is_settled = services.values().all(|app| {
+            let staying = replicas_of(view, app.id()).len();
+            let may_step_down = removed_replicas(app, &release.order) >= staying;
+            elected >= time_for_reports(view, app, release) && (!may_step_down || elected >= STEP_DOWN_TIME)
+        });
         if is_settled { verdict } else { None }
     }
+}
+
+/// How many replicas of the service of `replica` a release removes.
+pub(super) fn removed_replicas(replica: &AppSpec, order: &ReleaseOrder) -> usize {
+    order.removed.iter().filter(|id| ids::replica_set(id) == replica.replica_set_id()).count()
 }
 
 /// Time in which all replicas of a service report their present roles. Zero if all have a role, and the release has started

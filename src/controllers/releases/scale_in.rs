@@ -17,7 +17,7 @@ use mesita_state::Operation;
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
-use super::primaries::{election_timeout, service_failure};
+use super::primaries::{election_timeout, removed_replicas, service_failure};
 use super::progress::{OpenRelease, Releases, propose_removal};
 use super::renames::awaits_removal;
 use crate::replicas::{has_primary, is_primary, is_up, replicas_of};
@@ -48,6 +48,15 @@ impl ReleaseDraft<'_> {
         surplus.retain(|old| self.view.live_instances(old.id()).next().is_some());
         for old in &surplus {
             self.relabel(old, REMOVED_BY_RELEASE, Some(number.to_string()));
+            let staying = services.iter().filter(|app| app.replica_set_id() == old.replica_set_id()).count();
+            if let Some(replica) = old.replica.as_ref().filter(|replica| replica.has_primary)
+                && removed_replicas(old, &self.order) >= staying
+            {
+                self.warnings.push(format!(
+                    "{} loses half of its replicas or more; a database that needs a majority then has no primary, unless you remove these members from its configuration first",
+                    replica.service
+                ));
+            }
             if is_primary(self.view, old.id()) && !has_pre_stop_hook(old) {
                 self.warnings.push(format!(
                     "{} is the primary, and has no pre_stop hook that hands its role over; writes fail from its end until the others have elected one",

@@ -6,14 +6,14 @@
 //! [`Services::advance_drains`] then ends the instances that cannot move, and has the master drain the agent, which ends
 //! the tasks of other frameworks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::replicas::Role;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_controllers::{AgentAvailability, Health, KnownAgent, replica_wait};
+use mesita_controllers::{AgentAvailability, Health, KnownAgent, replica_wait, replicas_of};
 use mesita_definitions::{AppSpec, writes_to_host, written_host_path};
 use mesita_state::Instance;
 
@@ -209,17 +209,33 @@ impl Services {
             // The framework keeps instances on a lost machine as their apps say.
             let running =
                 remaining.into_iter().filter(|status| !status.killing && status.unreachable.is_none());
-            let mut victims: Vec<_> =
-                running.map(|status| (status.role(), Arc::clone(&status.instance))).collect();
-            victims.sort_by_key(|(role, _)| *role == Some(Role::Primary));
-            for (_, instance) in victims {
-                let id = &instance.app_id;
-                if replica_wait(self, id).is_none() && self.confirm_peers(id, now.mono, effects) {
-                    self.kill(&instance, now, effects);
-                }
-            }
+            let victims = running.map(|status| (status.role(), Arc::clone(&status.instance))).collect();
+            self.end_in_order(victims, now, effects);
         }
         self.drains.next_deadline = deadlines.into_iter().min();
+    }
+
+    /// Ends those instances that may end now. The primary of a service comes last.
+    fn end_in_order(
+        &mut self,
+        mut victims: Vec<(Option<Role>, Arc<Instance>)>,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) {
+        victims.sort_by_key(|(role, _)| *role == Some(Role::Primary));
+        // The replicas that come after one which waits for its pings.
+        let mut later = BTreeSet::new();
+        for (_, instance) in victims {
+            let id = &instance.app_id;
+            if later.contains(id) || replica_wait(self, id).is_some() {
+                continue;
+            }
+            if self.confirm_peers(id, now.mono, effects) {
+                self.kill(&instance, now, effects);
+            } else {
+                later.extend(replicas_of(self, id).into_iter().map(|app| app.id().to_owned()));
+            }
+        }
     }
 
     /// Whether the other instances on a drained agent run on for the sake of this one.

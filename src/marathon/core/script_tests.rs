@@ -122,7 +122,8 @@ impl Script {
             }
         }
         self.effects.retain(|effect| !matches!(effect, Effect::Propose { .. }));
-        let ping = self.effects.iter().position(|effect| matches!(effect, Effect::PingAgent { .. }));
+        // The last ping gets its answer first, because the core must not rely on their order.
+        let ping = self.effects.iter().rposition(|effect| matches!(effect, Effect::PingAgent { .. }));
         if let Some(Effect::PingAgent { app_id, agent_id }) = ping.map(|at| self.effects.remove(at)) {
             let has_answered = !self.silent_agents.contains(&agent_id);
             self.handle(Input::AgentPinged { app_id, agent_id, has_answered });

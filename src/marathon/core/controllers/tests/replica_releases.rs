@@ -180,6 +180,28 @@ fn scaling_in_ends_one_replica_at_a_time_and_the_primary_last() {
     script.pass(10);
     assert_eq!(script.verdict(receipt.release), None, "no replica has taken over");
     script.report_role(1, true, PRIMARY);
+    script.pass(17);
+    assert_eq!(script.verdict(receipt.release), Some(Verdict::Succeeded));
+}
+
+#[test]
+fn scaling_in_fails_if_the_primary_steps_down_without_its_majority() {
+    let mut script = Script::with_roles(&[PRIMARY, SECONDARY, SECONDARY]);
+    let receipt = script.release(&deploy(&replicas(1)));
+    assert!(receipt.warnings.concat().contains("db loses half of its replicas or more"), "{receipt:?}");
+    assert_eq!([script.next_ends(), script.next_ends()], [["/shop/db-3"], ["/shop/db-2"]]);
+    script.pass(10);
+    script.report_role(1, true, SECONDARY);
+    script.pass(60);
+    script.assert_failed(receipt.release, "succeeds in 0 replicas");
+}
+
+#[test]
+fn scaling_in_to_a_majority_needs_neither_a_warning_nor_a_wait() {
+    let mut script = Script::with_roles(&[PRIMARY, SECONDARY, SECONDARY]);
+    let receipt = script.release(&deploy(&replicas(2)));
+    assert!(!receipt.warnings.concat().contains("half of its replicas"), "{receipt:?}");
+    assert_eq!(script.next_ends(), ["/shop/db-3"]);
     script.pass(4);
     assert_eq!(script.verdict(receipt.release), Some(Verdict::Succeeded));
 }

@@ -245,6 +245,17 @@ fn a_drain_stops_no_replica_while_the_agent_of_another_one_is_silent() {
 }
 
 #[test]
+fn a_drain_of_a_node_with_two_replicas_stops_the_primary_last() {
+    let mut disks = healthy(&replicas(3));
+    disks.transfer(move_to_a("data-2"));
+    disks.nodes.tell(2, true, false);
+    disks.run(5);
+    assert_eq!(disks.nodes.places(), "aab");
+    disks.nodes.drain("a");
+    assert_eq!(disks.nodes.end_killed(), ["/db-2 on a"]);
+}
+
+#[test]
 fn a_move_stops_no_replica_while_the_agent_of_another_one_is_silent() {
     let mut disks = healthy(&replicas(3));
     disks.nodes.script.silent_agents = vec!["agent-b".to_owned()];
