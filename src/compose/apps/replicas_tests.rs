@@ -139,3 +139,17 @@ fn the_engine_never_learns_the_name_of_the_primary() {
         assert_eq!(Vec::from_iter(&first.replica.as_ref().expect("a replica").names), ["db", "postgres"]);
     }
 }
+
+#[test]
+fn a_template_in_the_command_line_gets_one_warning() {
+    let warnings = |key: &str, text: &str, has_templates: bool| {
+        let db = json!({ "image": "i", "scale": 3, key: ["db", text], "x-mesita": { "templates": has_templates } });
+        let file = json!({ "name": "shop", "services": { "db": db } }).to_string();
+        let loaded = read(&[("compose.yaml", &file)]).expect("valid");
+        Vec::from_iter(loaded.warnings.into_iter().map(|warning| warning.path))
+    };
+    assert_eq!(warnings("command", "--id={{.Task.Slot}}", true), ["services.db.command"]);
+    assert_eq!(warnings("entrypoint", "{{ .Node.Hostname }}", true), ["services.db.entrypoint"]);
+    assert_eq!(warnings("command", "--format={{.Name}}", true), [""; 0]);
+    assert_eq!(warnings("command", "{{.Task.Slot}}", false), [""; 0]);
+}

@@ -8,7 +8,7 @@ use mesita_api::replicas::{Replica, SECONDARIES_SUFFIX};
 use super::Request;
 use super::model::{MountSource, NetworkMode, Project, Service, SharedNamespace, Volume};
 use super::node::Node;
-use super::problem::{Definition, Diagnostics, ProblemKind};
+use super::problem::{Definition, Diagnostics, ProblemKind, WarningKind};
 use super::templates::{TemplateError, TemplateValues};
 
 /// Most replicas with an identity. Each needs an address on each machine, in a network that may have only 250.
@@ -30,6 +30,7 @@ pub(super) fn expand(project: &mut Project, request: &Request, diagnostics: &Dia
     replace_links(services, diagnostics);
     for services in [&mut *services, disabled_services] {
         for (name, service) in std::mem::take(services) {
+            warn_of_literal_templates(&name, &service, diagnostics);
             let mut own = match is_numbered(&service) {
                 true => replicas_of(project, &name, service, request, diagnostics),
                 false => vec![service],
@@ -77,6 +78,30 @@ pub(super) fn expand(project: &mut Project, request: &Request, diagnostics: &Dia
             name: name.clone(),
             nearest: None,
         });
+    }
+}
+
+/// Warns of templates in the command line, which stay text as in Swarm. All replicas would have one identity.
+fn warn_of_literal_templates(name: &str, service: &Service, diagnostics: &Diagnostics) {
+    if !service.has_templates {
+        return;
+    }
+    let has_template = |word: &String| {
+        let mut templates = word.split("{{").skip(1).map(str::trim_start);
+        templates
+            .any(|template| [".Task.", ".Service.", ".Node."].iter().any(|start| template.starts_with(start)))
+    };
+    for (key, words) in [("command", &service.process.command), ("entrypoint", &service.process.entrypoint)] {
+        if words.iter().flatten().any(has_template) {
+            let limit =
+                "a template stays text here; put it into `environment`, and read the variable with sh -c";
+            let path = format!("services.{name}.{key}");
+            diagnostics.warning(
+                service.position_of(key).cloned(),
+                &path,
+                WarningKind::PartlyHonoured { limit },
+            );
+        }
     }
 }
 
