@@ -3,12 +3,15 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use mesita_api::config::{Executor, NodeConfig};
-use mesita_marathon::run::MachinePorts;
+use mesita_marathon::run::{MachinePorts, PortHolder};
 use mesita_os::port_holder::{self, Holder};
 use mesita_os::users;
 
 /// Bytes after which Linux cuts the name of a process.
 const MAX_PROCESS_NAME_BYTES: usize = 15;
+
+/// How the names of the processes begin that hold published ports: those of Docker and Podman, with and without root.
+const ENGINE_PROCESSES: [&str; 5] = ["docker", "rootless", "conmon", "pasta", "slirp4netns"];
 
 /// `None` for a node that runs no real tasks.
 pub(super) fn machine_ports(config: &NodeConfig) -> Option<MachinePorts> {
@@ -29,11 +32,17 @@ pub(super) fn machine_ports(config: &NodeConfig) -> Option<MachinePorts> {
 }
 
 /// The program that holds a TCP port, unless it is this node or its data plane.
-fn find_holder(address: SocketAddr) -> Option<String> {
+fn find_holder(address: SocketAddr) -> Option<PortHolder> {
     match port_holder::find(address, false)? {
         Holder::Process { name, .. } if is_own_program(&name) => None,
-        Holder::Process { pid, name } => Some(format!("the process {name} ({pid})")),
-        Holder::User(user) => Some(format!("a process of {}", users::name_of(user))),
+        Holder::Process { pid, name } => Some(PortHolder {
+            description: format!("the process {name} ({pid})"),
+            may_be_engine: ENGINE_PROCESSES.iter().any(|start| name.starts_with(start)),
+        }),
+        Holder::User(user) => Some(PortHolder {
+            description: format!("a process of {}", users::name_of(user)),
+            may_be_engine: true,
+        }),
     }
 }
 

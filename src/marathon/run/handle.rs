@@ -201,8 +201,8 @@ impl Handle {
         };
         if let (ProjectChange::Apply(apply), Some(ports)) = (&*change, &self.ports) {
             let state = self.registry.view();
-            let has_other_nodes = ports.is_node && state.agents().nth(1).is_some();
-            ports.check(apply, state.service(), has_other_nodes).await?;
+            let agents = Vec::from_iter(state.agents().map(|(_, agent)| &*agent.info));
+            ports.check(apply, state.service(), &agents).await?;
         }
         let mut warning = None;
         if matches!(*change, ProjectChange::Rollback(_)) {

@@ -9,6 +9,7 @@ use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::Apply;
 use mesita_api::replicas::REPLICA;
 use mesita_api::task_labels::SERVICE;
+use mesita_api::v1;
 use mesita_definitions::AppSpec;
 use mesita_definitions::routes::RequestedRoutes;
 use mesita_state::State;
@@ -24,8 +25,17 @@ pub struct MachinePorts {
     pub default_address: IpAddr,
     /// Whether other nodes can join. The agents of a laptop share one machine.
     pub is_node: bool,
-    /// Describes the program that holds a TCP port, unless that is mesita. Blocks.
-    pub find_holder: fn(SocketAddr) -> Option<String>,
+    /// Finds the program that holds a TCP port, unless that is mesita. Blocks.
+    pub find_holder: fn(SocketAddr) -> Option<PortHolder>,
+}
+
+/// A program that holds a port.
+#[derive(Clone, Debug)]
+pub struct PortHolder {
+    /// Such as `the process apache2 (7)`.
+    pub description: String,
+    /// Whether it may hold the port for a container.
+    pub may_be_engine: bool,
 }
 
 /// A port that a release asks for anew.
@@ -41,8 +51,8 @@ const INGRESS_REMEDY: &str =
 const PUBLISHED_REMEDY: &str = "stop that program, or choose another port";
 
 impl MachinePorts {
-    /// Checks the ports that the stored services do not ask for already. If the cluster `has_other_nodes`, the proxy of each
-    /// listens on all published ports. On the only node, the launch fails for a port that is taken.
+    /// Checks the ports that the stored services do not ask for already. On several nodes, the proxy of each listens on
+    /// all published ports that no agent offers. On the only node, the launch fails for a port that is taken.
     ///
     /// # Errors
     /// Another program holds one.
@@ -50,25 +60,26 @@ impl MachinePorts {
         &self,
         apply: &Apply,
         state: &State,
-        has_other_nodes: bool,
+        agents: &[&v1::AgentInfo],
     ) -> Result<(), MarathonError> {
-        // The containers of Docker Compose end when their services are taken over.
-        if apply.takes_over {
-            return Ok(());
-        }
-        for NeededPort { address, service, remedy } in self.needed(apply, state, has_other_nodes) {
+        for NeededPort { address, service, remedy } in self.needed(apply, state, agents) {
             let find_holder = self.find_holder;
             let holder = tokio::task::spawn_blocking(move || find_holder(address)).await;
             let holder = holder.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
-            if let Some(holder) = holder.filter(|_| !is_port_of_app(state, address.port())) {
-                let problem = format!("{service} needs the port {address}, but {holder} has it; {remedy}");
+            let Some(PortHolder { description, may_be_engine }) = holder else { continue };
+            // The containers of Docker Compose end when their services are taken over.
+            let becomes_free = apply.takes_over && may_be_engine;
+            if !becomes_free && !is_port_of_app(state, address.port()) {
+                let problem =
+                    format!("{service} needs the port {address}, but {description} has it; {remedy}");
                 return Err(MarathonError::Exists(problem));
             }
         }
         Ok(())
     }
 
-    fn needed(&self, apply: &Apply, state: &State, has_other_nodes: bool) -> Vec<NeededPort> {
+    fn needed(&self, apply: &Apply, state: &State, agents: &[&v1::AgentInfo]) -> Vec<NeededPort> {
+        let has_other_nodes = self.is_node && agents.len() > 1;
         let mut needed = Vec::new();
         for service in &apply.services {
             let mut labels = service.app["labels"].as_object().into_iter().flatten();
@@ -84,7 +95,7 @@ impl MachinePorts {
             // Another program may have taken the port of a replica while that was stopped.
             let starts_replica = app.replica.is_some() && app.instances() > 0;
             let stored = stored.filter(|stored| !starts_replica || stored.instances() > 0);
-            let ports_of = |app: &AppSpec| self.ports_of(app, has_other_nodes);
+            let ports_of = |app: &AppSpec| self.ports_of(app, has_other_nodes && is_forwarded(app, agents));
             let known: BTreeSet<SocketAddr> =
                 stored.iter().flat_map(ports_of).map(|port| port.address).collect();
             needed.extend(ports_of(&app).into_iter().filter(|port| !known.contains(&port.address)));
@@ -92,7 +103,7 @@ impl MachinePorts {
         needed
     }
 
-    fn ports_of(&self, app: &AppSpec, has_other_nodes: bool) -> Vec<NeededPort> {
+    fn ports_of(&self, app: &AppSpec, is_forwarded: bool) -> Vec<NeededPort> {
         let name = app
             .replica
             .as_ref()
@@ -106,7 +117,7 @@ impl MachinePorts {
         }
         let of_replicas = app.replica.iter().flat_map(|replica| &replica.ports);
         let mut published: Vec<_> = of_replicas.map(|(address, number, _)| (*address, *number)).collect();
-        if has_other_nodes && has_forwardable_ports(app) {
+        if is_forwarded {
             published.extend(
                 app.fixed_ports().filter_map(|one| Some((one.address(), one.number.try_into().ok()?))),
             );
@@ -121,6 +132,19 @@ impl MachinePorts {
     }
 }
 
+/// Whether the proxies of several nodes listen on the published ports of an app.
+fn is_forwarded(app: &AppSpec, agents: &[&v1::AgentInfo]) -> bool {
+    let is_offered = |number: u32| {
+        let ports =
+            agents.iter().flat_map(|agent| &agent.resources).filter(|resource| resource.name == "ports");
+        let mut ranges = ports.flat_map(|ports| &ports.ranges).flat_map(|ranges| &ranges.range);
+        ranges.any(|range| (range.begin..=range.end).contains(&number.into()))
+    };
+    app.instances() > 0
+        && has_forwardable_ports(app)
+        && !app.fixed_ports().any(|port| is_offered(port.number))
+}
+
 /// Whether the engine may hold a port for an app. The planning knows whether that app gives it up.
 fn is_port_of_app(state: &State, number: u16) -> bool {
     let mut apps = state.apps().values().filter_map(|entry| AppSpec::of_version(&entry.current).ok());
@@ -130,11 +154,15 @@ fn is_port_of_app(state: &State, number: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use mesita_api::projects::ServiceDefinition;
+    use mesita_api::resources::{Format, Resources};
     use mesita_base::time::Timestamp;
     use mesita_state::{Command, Plan, new_version};
     use serde_json::{Value, json};
 
     use super::*;
+
+    /// A container of Docker Compose has this port.
+    const PORT_OF_COMPOSE: u16 = 6_379;
 
     fn web(labels: Value, host_port: u32) -> Value {
         let mappings = json!([{ "containerPort": 80, "hostPort": host_port }]);
@@ -159,10 +187,18 @@ mod tests {
             ingress: vec![([0, 0, 0, 0], 80).into()],
             default_address: [0, 0, 0, 0].into(),
             is_node: true,
-            find_holder: |_| Some("the process apache2 (7)".to_owned()),
+            find_holder: |address| {
+                let description = "the process apache2 (7)".to_owned();
+                Some(PortHolder { description, may_be_engine: address.port() == PORT_OF_COMPOSE })
+            },
         };
         let services = vec![ServiceDefinition { app, ..ServiceDefinition::default() }];
-        ports.check(&Apply { services, ..Apply::default() }, &state, nodes > 1).await
+        let resources =
+            Resources::parse("ports:[31000-32000]").expect("resources").to_wire(Format::PostRefinement);
+        let agent = v1::AgentInfo { resources, ..Default::default() };
+        ports
+            .check(&Apply { services, takes_over: true, ..Apply::default() }, &state, &vec![&agent; nodes])
+            .await
     }
 
     #[tokio::test]
@@ -216,5 +252,15 @@ mod tests {
             "an earlier conflict blocks no update"
         );
         assert_eq!(check_on(1, None, published()).await, Ok(()), "the launch names the holder");
+
+        let mut offered = published();
+        offered["container"]["portMappings"][0]["hostPort"] = json!(31_000);
+        assert_eq!(check_on(3, None, offered).await, Ok(()), "only the node of its task needs it");
+        let mut taken_over = published();
+        taken_over["container"]["portMappings"][0]["hostPort"] = json!(PORT_OF_COMPOSE);
+        assert_eq!(check_on(3, None, taken_over).await, Ok(()));
+        let mut stopped = published();
+        stopped["instances"] = json!(0);
+        assert_eq!(check_on(3, None, stopped).await, Ok(()));
     }
 }

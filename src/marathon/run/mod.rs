@@ -13,6 +13,6 @@ mod secrets;
 mod waiting_requests;
 
 pub use handle::{Handle, MasterHandles};
-pub use machine_ports::MachinePorts;
+pub use machine_ports::{MachinePorts, PortHolder};
 pub use prober::{NetworkProber, Prober};
 pub use secrets::SecretCheck;
