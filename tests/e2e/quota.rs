@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::compose_folder::ComposeFolder;
 use crate::nodes::{Node, agent_node, cli, token};
 use crate::placement::nodes_of;
-use crate::support::{Dev, output_of, request, wait_for};
+use crate::support::{Dev, output_of, program, request, wait_for};
 
 #[test]
 fn the_quota_of_a_project_limits_it_and_says_so() {
@@ -39,6 +39,31 @@ fn the_quota_of_a_project_limits_it_and_says_so() {
     says("quota rm SHOP", true, "SHOP 2 cpus 0.6 - -");
     says("quota rm SHOP", false, "has no quota");
     says("down", true, "");
+}
+
+#[test]
+fn a_deployed_file_without_a_role_gets_the_one_that_its_group_enforces() {
+    let dev = Dev::start(&[]);
+    assert_eq!(dev.send("POST", "/v2/groups", &json!({ "id": "/team", "enforceRole": true })).0, 201);
+    let folder = tempfile::tempdir().expect("a directory");
+    let app = |id: &str, is_enforced: &str| {
+        let check = json!({ "value": format!("test $MARATHON_APP_ENFORCE_GROUP_ROLE = {is_enforced}") });
+        let checks =
+            json!([{ "protocol": "COMMAND", "command": check, "intervalSeconds": 2, "timeoutSeconds": 1 }]);
+        json!({ "id": id, "cmd": "sleep 1000", "cpus": 0.01, "mem": 32, "healthChecks": checks })
+    };
+    let apps = json!([app("/team/inner/web", "TRUE"), app("/other/web", "FALSE")]);
+    std::fs::write(folder.path().join("apps.json"), apps.to_string()).expect("written");
+    let says = |arguments: &[&str]| {
+        let output =
+            output_of(program().args(arguments).args(["--addr", &dev.master()]).current_dir(folder.path()));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    says(&["deploy", "apps.json"]);
+    let role = |id: &str| dev.send("GET", &format!("/v2/apps{id}"), &json!({})).1["app"]["role"].take();
+    assert_eq!([role("/team/inner/web"), role("/other/web")], ["team", "*"]);
+    assert!(says(&["plan", "apps.json"]).contains("2 unchanged"));
 }
 
 #[test]

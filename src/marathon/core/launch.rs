@@ -11,6 +11,7 @@ use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
 use mesita_base::time::Now;
 use mesita_controllers::launch_claims;
+use mesita_definitions::role_of_group;
 use mesita_state::{Command, Instance, Reservation};
 
 use super::delay::Delay;
@@ -369,6 +370,8 @@ impl Services {
         let launches: Vec<InstanceLaunch> = launches
             .map(|(instance, mut launch)| {
                 launch.task_mut().into_iter().for_each(|task| self.fill_templates(&instance, task));
+                let role = role_of_group(&instance.app_id, self.state.groups().created());
+                let launch = launch.with_enforced_role(role.is_some());
                 self.with_service_names(&instance, launch.with_claims(&launch_claims(self, &instance)))
             })
             .collect();

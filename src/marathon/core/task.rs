@@ -170,6 +170,9 @@ pub(super) fn uri(fetch: &mesita_api::marathon::FetchUri) -> v1::command_info::U
     }
 }
 
+/// Marathon's variable that says whether the group of a task enforces its role.
+pub(super) const ENFORCES_ROLE: &str = "MARATHON_APP_ENFORCE_GROUP_ROLE";
+
 /// The environment variables that Marathon sets, and the texts of the app's own `env`, which take precedence.
 fn environment(spec: &AppSpec, instance: &Instance) -> Vec<(String, String)> {
     let app = &spec.definition;
@@ -187,7 +190,7 @@ fn environment(spec: &AppSpec, instance: &Instance) -> Vec<(String, String)> {
     set("MARATHON_APP_RESOURCE_MEM", format!("{:?}", app.mem));
     set("MARATHON_APP_RESOURCE_DISK", format!("{:?}", app.disk));
     set("MARATHON_APP_RESOURCE_GPUS", app.gpus.to_string());
-    set("MARATHON_APP_ENFORCE_GROUP_ROLE", "FALSE".to_owned());
+    set(ENFORCES_ROLE, "FALSE".to_owned());
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
     if let Some(docker) = docker.filter(|_| app.is_docker()) {
         set("MARATHON_APP_DOCKER_IMAGE", docker.image.clone());

@@ -17,7 +17,8 @@ use super::reservations::prepare;
 use super::secrets;
 use super::status_check::check_info;
 use super::task::{
-    Port, discovery, health, kill_policy, label_variables, limits, mangle, ports, task_info, uri,
+    ENFORCES_ROLE, Port, discovery, health, kill_policy, label_variables, limits, mangle, ports, task_info,
+    uri,
 };
 use super::task_container::{isolation, labels, networks_with_ports, with_image};
 
@@ -59,13 +60,31 @@ impl InstanceLaunch {
         Self { preparation, tasks }
     }
 
-    /// Tells the agent on which copies of its volumes the instance may start. A definition cannot set that label.
-    pub(super) fn with_claims(mut self, claims: &[VolumeClaim]) -> Self {
-        let tasks = match &mut self.tasks {
+    /// Tells the tasks that their group enforces its role, as Spark's dispatcher expects of Marathon.
+    pub(super) fn with_enforced_role(mut self, is_enforced: bool) -> Self {
+        if !is_enforced {
+            return self;
+        }
+        let commands = self.tasks_mut().iter_mut().flat_map(|task| &mut task.command);
+        let variables =
+            commands.flat_map(|command| &mut command.environment).flat_map(|all| &mut all.variables);
+        for variable in variables.filter(|variable| variable.name == ENFORCES_ROLE) {
+            variable.value = Some("TRUE".to_owned());
+        }
+        self
+    }
+
+    fn tasks_mut(&mut self) -> &mut [v1::TaskInfo] {
+        match &mut self.tasks {
             Tasks::One(task) => std::slice::from_mut(&mut **task),
             Tasks::Group(group) => group.task_group.tasks.as_mut_slice(),
-        };
-        for labels in tasks.iter_mut().map(|task| &mut task.labels.get_or_insert_default().labels) {
+        }
+    }
+
+    /// Tells the agent on which copies of its volumes the instance may start. A definition cannot set that label.
+    pub(super) fn with_claims(mut self, claims: &[VolumeClaim]) -> Self {
+        for labels in self.tasks_mut().iter_mut().map(|task| &mut task.labels.get_or_insert_default().labels)
+        {
             labels.retain(|label| label.key != VOLUME_CLAIMS);
             let value = (!claims.is_empty()).then(|| serde_json::json!(claims).to_string());
             labels.extend(value.map(|value| v1::Label { key: VOLUME_CLAIMS.to_owned(), value: Some(value) }));
@@ -210,7 +229,7 @@ fn environment(
     set("MESOS_EXECUTOR_ID", executor_id(instance));
     set("MARATHON_APP_ID", pod.id.clone());
     set("MARATHON_APP_VERSION", Timestamp::from_nanos(instance.version_ns).rfc3339_millis());
-    set("MARATHON_APP_ENFORCE_GROUP_ROLE", "FALSE".to_owned());
+    set(ENFORCES_ROLE, "FALSE".to_owned());
     set("MARATHON_CONTAINER_ID", container.name.clone());
     set("MARATHON_CONTAINER_RESOURCE_CPUS", format!("{:?}", container.resources.cpus));
     set("MARATHON_CONTAINER_RESOURCE_MEM", format!("{:?}", container.resources.mem));

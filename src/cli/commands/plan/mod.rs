@@ -17,13 +17,14 @@ use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
+use mesita_client::services::groups::ListedGroup;
 use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::apps::{ImageFacts, Mapped, app_id};
 use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
 use mesita_definitions::routes::TAKES_ROUTES_FROM;
-use mesita_definitions::{AppSpec, check_reserved, needed_secrets};
+use mesita_definitions::{AppSpec, check_reserved, ids, is_in_group, needed_secrets};
 use mesita_images::archives::ClusterArchives;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
@@ -83,6 +84,7 @@ pub(crate) async fn of_definitions(
     let mut restarts = Restarts::default();
     let mut decided = None;
     if let Some(cluster) = &cluster {
+        Box::pin(cluster.give_roles_of_groups(wanted.iter_mut().map(|(_, app)| app))).await?;
         let apps: Vec<&App> = wanted.iter().map(|(_, app)| app).chain(pods.settings()).collect();
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
         let apps = wanted.iter().map(|(_, app)| Workload::from(app.clone())).chain(pods.workloads());
@@ -219,6 +221,23 @@ impl ComparedCluster {
             found.insert(service.id.clone(), app);
         }
         Ok(found)
+    }
+
+    /// Gives the apps without a role the one that their group enforces, as the cluster would.
+    async fn give_roles_of_groups(&self, apps: impl Iterator<Item = &mut App>) -> Result<()> {
+        let mut apps =
+            Vec::from_iter(apps.filter(|app| app.role == "*" && ids::parent(&app.id) != Some("/")));
+        if apps.is_empty() {
+            return Ok(());
+        }
+        for group in
+            ListedGroup::all(&self.client.groups(false).await?).iter().filter(|group| group.enforces_role)
+        {
+            for app in apps.iter_mut().filter(|app| is_in_group(&app.id, &group.path)) {
+                group.path.trim_start_matches('/').clone_into(&mut app.role);
+            }
+        }
+        Ok(())
     }
 
     /// Warns about secrets that services need and the cluster does not have. `deploy` itself sets those in `own`.

@@ -189,7 +189,7 @@ impl MarathonClient {
     /// Creates or replaces services as one deployment.
     pub async fn deploy(&self, apps: &[Value], force: bool, reporter: &dyn Reporter) -> Result<Change> {
         let list = self.list().await?;
-        let body = apps.iter().map(changed_inputs::without_change_time).collect();
+        let body = apps.iter().map(changed_inputs::without_change_time).map(without_default_role).collect();
         let mut path = format!("/v2/apps?partialUpdate=false&force={force}");
         let mut restart = self.apps_with_rebuilt_images(apps, &list).await?;
         restart.extend(self.apps_with_ended_tasks(apps, &list).await?);
@@ -500,6 +500,16 @@ impl MarathonClient {
             _ => ClientError::new(message),
         })
     }
+}
+
+/// Lets the cluster choose the role of a definition that names none, because its group may enforce one.
+fn without_default_role(mut definition: Value) -> Value {
+    if definition["role"] == "*"
+        && let Some(members) = definition.as_object_mut()
+    {
+        members.shift_remove("role");
+    }
+    definition
 }
 
 /// Reads an answer of the cluster.
