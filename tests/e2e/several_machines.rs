@@ -329,6 +329,12 @@ fn every_machine_leads_a_published_port_to_its_service() {
     let has_found = || output_of_tasks(&cluster.nodes[lost].data).contains("late-page");
     wait_for("the new service", || has_found().then_some(()));
 
+    // Each machine has at most one of the two services.
+    let refusal = cluster.run(0, &project, &["compose", "pause"]).expect_err("it would leave one running");
+    assert!(refusal.contains("reaches only this engine"), "{refusal}");
+    let waited = cluster.run(0, &project, &["compose", "wait", "--down-project", "web", "late"]);
+    assert!(waited.is_err_and(|refusal| refusal.contains("reaches only this engine")));
+
     // The machine with the published service fails.
     cluster.nodes[lost].kill();
     drop(cluster.engines.remove(lost));

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mesita_api::projects::ProjectStatus;
+use mesita_client::local::clusters;
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
@@ -10,7 +12,7 @@ use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Loaded, Request, Warning};
 use mesita_node::settings::Settings;
 use mesita_project::cluster_search::{self, ProjectCluster, Search};
-use mesita_project::containers::{ProjectContainers, ServiceContainer, service_names};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, cluster_view, service_names};
 
 use super::flags::ComposeFlags;
 use super::phrases;
@@ -154,6 +156,55 @@ impl NamedProject {
             None => folder::current_directory()?,
         };
         Ok(Project { name: Some(self.name.clone()), folder })
+    }
+
+    /// The state of the project, if it may have containers on other machines than the one with the `listed` ones.
+    pub(super) async fn status_if_spread(
+        &self,
+        listed: &[ServiceContainer],
+        context: &Context,
+    ) -> Result<Option<ProjectStatus>> {
+        // A cluster that was started for the project has only this machine. Without a node, an address or a container
+        // of an agent, nothing points to any other cluster.
+        let may_be_spread = context.global.cluster.addr.is_some()
+            || clusters::of_project(&self.place()?).is_none()
+                && (listed.iter().any(|one| one.is_managed) || !clusters::nodes().is_empty());
+        if !may_be_spread {
+            return Ok(None);
+        }
+        match self.cluster(context).await? {
+            Some(cluster) => cluster.status().await,
+            None => Ok(None),
+        }
+    }
+
+    /// Refuses a command that would leave out containers of other machines. No `services` mean all.
+    pub(super) async fn refuse_other_machines(
+        &self,
+        command: &str,
+        services: &[String],
+        listed: &[ServiceContainer],
+        context: &Context,
+    ) -> Result<()> {
+        let mut status = match Box::pin(self.status_if_spread(listed, context)).await {
+            Ok(status) => status.unwrap_or_default(),
+            // Containers must stay within reach while the cluster is down.
+            Err(error) => {
+                context.printer.warning(&format!("containers on other machines may be missing: {error}"));
+                return Ok(());
+            }
+        };
+        status
+            .services
+            .retain(|name, service| !service.is_one_off && (services.is_empty() || services.contains(name)));
+        let found = Vec::from_iter(cluster_view::elsewhere(&status, listed));
+        if found.is_empty() {
+            return Ok(());
+        }
+        let problem =
+            format!("`{command}` reaches only this engine, and would leave out {}", found.join(", "));
+        Err(ClientError::new(problem)
+            .hint("use `docker` on each of these machines; `mesita wait` and `mesita stop` cover all"))
     }
 
     /// The cluster that runs the project, if there is one.

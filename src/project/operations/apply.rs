@@ -170,6 +170,12 @@ impl<'a> PreparedApply<'a> {
         let is_here =
             found.as_ref().is_none_or(|found| cluster_search::uses_this_engine(&found.cluster.target));
         let containers = if is_here { containers } else { Vec::new() };
+        for container in containers.iter().filter(|container| container.state() == "paused") {
+            let name = &container.name;
+            session.reporter.warning(&format!(
+                "{name} is paused, and stays so unless it is replaced; `unpause` lets it run"
+            ));
+        }
         let status = match &found {
             Some(found) => found.client.status().await?,
             None => None,

@@ -1,7 +1,6 @@
 //! What the commands of this group share: the project's containers on this engine, and the way to its cluster.
 
 use mesita_base::time::Timestamp;
-use mesita_client::local::clusters;
 use mesita_client::logs::since;
 use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
@@ -60,18 +59,7 @@ impl Scope {
 
     /// Warns if the project also has containers on other machines. `verb` is the command of mesita that covers them.
     pub(super) async fn warn_of_other_machines(&self, context: &Context, verb: &str) {
-        let asking = async {
-            // A cluster that was started for the project has only this machine. Without a node, an address or a container
-            // of an agent, nothing points to any other cluster.
-            let may_be_spread = context.global.cluster.addr.is_some()
-                || clusters::of_project(&self.project.place()?).is_none()
-                    && (self.listed.iter().any(|one| one.is_managed) || !clusters::nodes().is_empty());
-            match if may_be_spread { self.project.cluster(context).await? } else { None } {
-                Some(cluster) => cluster.status().await,
-                None => Ok(None),
-            }
-        };
-        match Box::pin(asking).await {
+        match Box::pin(self.project.status_if_spread(&self.listed, context)).await {
             Ok(status) => {
                 let found =
                     Vec::from_iter(cluster_view::elsewhere(&status.unwrap_or_default(), &self.listed));

@@ -23,6 +23,10 @@ pub(in crate::compose) struct Wait {
 /// Waits for the containers that run now, and returns the exit code of the last one to exit.
 pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit> {
     let scope = Scope::open_for_any(context, &arguments.services).await?;
+    if arguments.down_project {
+        let services = scope.replicas.expand(&arguments.services);
+        scope.project.refuse_other_machines("wait --down-project", &services, &scope.listed, context).await?;
+    }
     let running = scope.of(&arguments.services).into_iter().filter(|container| container.is_running());
     let mut exits: FuturesUnordered<_> =
         running.map(async |one| (one, scope.containers.await_exit(&one.id).await)).collect();

@@ -28,6 +28,10 @@ pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) ->
             }
         }
     }
+    // A container that `docker pause` has frozen must be able to run again.
+    if is_paused {
+        project.refuse_other_machines("compose pause", &services, &listed, context).await?;
+    }
     listed.retain(|container| {
         let is_chosen = match &project.loaded {
             _ if !services.is_empty() => services.contains(&container.service),
