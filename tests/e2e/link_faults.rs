@@ -261,3 +261,20 @@ fn a_full_volume_refuses_writes_keeps_its_data_and_goes_with_its_project() {
     shop.says(&["compose", "down", "--volumes"]);
     assert_eq!((engine("GET", &format!("/volumes/{}_small", shop.name), b"").0, relays()), (404, Vec::new()));
 }
+
+#[test]
+fn a_full_volume_also_goes_with_its_project_in_a_cluster_that_goes_on() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let dev = crate::support::Dev::start(&[]);
+    let db = shop.service("exec sleep 1000", json!({ "volumes": ["small:/small"] }));
+    let small = json!({ "driver_opts": { "type": "tmpfs", "device": "tmpfs", "o": "size=1m" } });
+    shop.save(&json!({ "services": { "db": db }, "volumes": { "small": small } }));
+    for down in ["down --volumes --yes", "compose down --volumes"] {
+        for line in ["deploy", "fault fill small", down] {
+            let mut command = shop.command(&Vec::from_iter(line.split(' ')));
+            let output = crate::support::output_of(command.env("MESITA_ADDR", dev.master()));
+            assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        }
+        assert_eq!(engine("GET", &format!("/volumes/{}_small", shop.name), b"").0, 404, "{down}");
+    }
+}

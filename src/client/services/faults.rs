@@ -123,7 +123,18 @@ pub async fn affecting(target: &Target, project: Option<&str>) -> Vec<ActiveFaul
 
 /// Ends the faults that hinder the removal of a project: only its agents can remove containers, and a full volume is in use.
 pub async fn heal_before_removal(target: &Target, project: Option<&str>) {
-    for ActiveFault { id, .. } in affecting(target, project).await {
+    heal_each(target, affecting(target, project).await).await;
+}
+
+/// The same in a cluster that goes on: the faults of its agents stay, because other projects have them, too.
+pub async fn heal_own_before_removal(target: &Target, project: &str) {
+    let mut faults = affecting(target, Some(project)).await;
+    faults.retain(|active| active.fault.project().is_some());
+    heal_each(target, faults).await;
+}
+
+async fn heal_each(target: &Target, faults: Vec<ActiveFault>) {
+    for ActiveFault { id, .. } in faults {
         if let Err(error) = async { FaultClient::new(target)?.heal(&FaultSelection::One(id)).await }.await {
             tracing::warn!(%error, "the fault {id} does not end");
         }

@@ -329,6 +329,7 @@ async fn stop_in_shared_cluster(
         list = kept;
     }
     consent.for_services(services, &list).await?;
+    Box::pin(faults::heal_own_before_removal(services.target(), name)).await;
     let volumes = ProjectVolumes::of(services.clone(), &list, reporter).await?;
     stop::delete_project(services, Some(name), &list, options.timeout, reporter).await?;
     Ok(DownOutcome {

@@ -98,9 +98,14 @@ pub async fn remove(
     if options.services.is_empty()
         && !session.is_dry_run
         && let Some(found) = &existing.found
-        && found.cluster.own.is_some()
     {
-        Box::pin(faults::heal_before_removal(&found.cluster.target, existing.project.name.as_deref())).await;
+        let target = &found.cluster.target;
+        let name = existing.project.name.as_deref();
+        if found.cluster.own.is_some() {
+            Box::pin(faults::heal_before_removal(target, name)).await;
+        } else if let Some(name) = name {
+            Box::pin(faults::heal_own_before_removal(target, name)).await;
+        }
     }
     Box::pin(remove_containers(&existing, &services, options)).await?;
     let lock = existing.lock.take();
