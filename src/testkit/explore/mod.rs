@@ -94,7 +94,7 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
     let files = without_test_service(ProjectOptions::of_command_line()?, &options.command)?;
     let original = files.load()?.project;
     if let Some(folder) = &options.report {
-        fs::create_dir_all(folder).map_err(ProjectError::of_file(folder))?;
+        prepare_report_folder(folder)?;
     }
     reporter.note(&format!("starting a copy of {}", original.name));
     let files = files.timeout(options.timeout);
@@ -248,4 +248,38 @@ fn read_accepted(path: &Path) -> Result<BTreeSet<String>, ProjectError> {
             path.display()
         ))
     })
+}
+
+/// Creates the folder of the report. Refuses one with a page of the user, which the report would replace.
+fn prepare_report_folder(folder: &Path) -> Result<(), ProjectError> {
+    fs::create_dir_all(folder).map_err(ProjectError::of_file(folder))?;
+    let page = folder.join(core::report_files::PAGE);
+    let content = match fs::read(&page) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        read => read.map_err(ProjectError::of_file(&page))?,
+    };
+    if content.is_empty() || core::html::is_report(&String::from_utf8_lossy(&content)) {
+        return Ok(());
+    }
+    Err(ProjectError::Invalid(format!(
+        "{} is no report of mesita, and would be replaced; give --report another folder",
+        page.display()
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_replaces_an_earlier_report_but_no_other_page() {
+        let folder = tempfile::tempdir().expect("a directory");
+        prepare_report_folder(&folder.path().join("new")).expect("an empty folder");
+        let [(name, report), ..] = Exploration::default().files();
+        fs::write(folder.path().join(name), report).expect("written");
+        prepare_report_folder(folder.path()).expect("an earlier report");
+        fs::write(folder.path().join(name), "<title>My shop</title>").expect("written");
+        let refusal = prepare_report_folder(folder.path()).expect_err("a page of the user").to_string();
+        assert!(refusal.contains("index.html is no report of mesita"), "{refusal}");
+    }
 }

@@ -28,6 +28,11 @@ fn folded(text: &str) -> String {
     }
 }
 
+/// Whether a page has the title of a report.
+pub(crate) fn is_report(page: &str) -> bool {
+    page.contains(" fails</title><h1>How ")
+}
+
 pub(super) fn page(exploration: &Exploration) -> String {
     let project = escaped(&exploration.project);
     let summary = escaped(&exploration.summary());

@@ -10,11 +10,11 @@ pub(super) mod causes;
 pub(super) mod command_line;
 mod graph;
 pub(super) mod healing;
-mod html;
+pub(super) mod html;
 pub(super) mod http;
 pub(super) mod judge;
 pub(super) mod plan;
-mod report_files;
+pub(super) mod report_files;
 pub(super) mod results;
 pub(super) mod run;
 #[cfg(test)]

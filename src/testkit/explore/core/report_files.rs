@@ -7,6 +7,9 @@ use super::html::{self, escaped};
 use super::judge::Validity;
 use super::results::{Exploration, TrialResult, Verdict};
 
+/// The name of the file for browsers.
+pub(crate) const PAGE: &str = "index.html";
+
 /// A test case of JUnit.
 struct TestCase {
     name: String,
@@ -33,7 +36,7 @@ impl Exploration {
         let accepted =
             self.findings().map(|(_, one)| format!("# {}\n{}\n", plain(&one.text), plain(&one.id)));
         [
-            ("index.html", html::page(self)),
+            (PAGE, html::page(self)),
             ("junit.xml", self.junit()),
             ("report.json", format!("{:#}\n", json!(self))),
             ("findings.py", format!("import subprocess\n{}", String::from_iter(tests))),
