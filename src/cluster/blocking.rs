@@ -9,7 +9,8 @@ use tokio::runtime::Runtime;
 
 use super::{Builder, Cluster, ClusterError, Event, Events, Part, WaitError};
 
-/// A [`Cluster`] with methods that block instead of being `async`. They panic if they are called within a runtime.
+/// A [`Cluster`] with methods that block instead of being `async`. They panic if they are called within a runtime, and
+/// so does dropping it there.
 ///
 /// ```
 /// use std::time::Duration;

@@ -1,14 +1,19 @@
 //! Injects faults into a cluster, and repairs them.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_agent::containerizer::FakeContainerizer;
 use mesita_agent::core::container::{Exit, LaunchSpec};
+use mesita_api::v1::{self, container_info, master};
 use mesita_node::What;
 use mesita_storage::{Fault, FaultKind};
 
 use super::{Cluster, ClusterError, Part};
+
+/// How long the leader may take to list its tasks before an agent is killed. The test may have broken it, too.
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How far the wall clock of a part differs from the system's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +34,23 @@ impl Skew {
     }
 }
 
+/// The ids of the tasks that the test has ended. The masters count them as running until they hear of that.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EndedTasks(Arc<Mutex<BTreeSet<String>>>);
+
+impl EndedTasks {
+    pub(super) fn ids(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// A task that the fake executor pretends to run.
 #[derive(Clone, Debug)]
 pub struct Task {
     spec: LaunchSpec,
     agent: usize,
     fake: Arc<FakeContainerizer>,
+    ended: EndedTasks,
 }
 
 impl Task {
@@ -56,26 +72,66 @@ impl Task {
         self.agent
     }
 
-    /// Ends the task with this exit code: 0 leads to TASK_FINISHED, any other to TASK_FAILED.
+    /// Ends the task with this exit code: 0 leads to TASK_FINISHED, any other to TASK_FAILED. [`Cluster::wait_healthy`] then waits
+    /// for its successor.
     ///
     /// # Errors
     /// The task has already ended.
     pub fn exit(&self, code: i32) -> Result<(), ClusterError> {
         let has_ended = || ClusterError::Invalid(format!("the task {} has ended", self.id()));
+        self.ended.ids().insert(self.id().to_owned());
         self.fake.exit(&self.spec.container_id, Exit::Code(code)).then_some(()).ok_or_else(has_ended)
     }
 }
 
 impl Cluster {
-    /// Ends a part as a crash would: it loses what is not on disk, and does not notify the other parts. If it is an
-    /// agent with the fake executor, its tasks run on.
+    /// Ends a part as a crash would: it loses what is not on disk, and does not notify the other parts. The processes of an
+    /// agent end with it. Its containers run on, and so do the tasks of the fake executor.
     ///
     /// # Errors
     /// The part does not exist or does not run, or it does not end in time.
     pub async fn kill(&self, part: impl Into<Part>) -> Result<(), ClusterError> {
         let part = part.into();
-        self.note(format!("the {part} is killed"));
-        self.ask(move |node| Box::pin(node.kill(part))).await?.then_some(()).ok_or_else(|| not_running(part))
+        let has_processes = matches!(part, Part::Agent(_)) && self.fault_injector.fakes().is_empty();
+        let processes = if has_processes { self.process_tasks().await } else { Vec::new() };
+        let agents_before = self.running_agents().await?;
+        if self.fault_injector.has(part) {
+            self.note(format!("the {part} is killed"));
+        }
+        if !self.ask(move |node| Box::pin(node.kill(part))).await? {
+            return Err(not_running(part));
+        }
+        let killed = &agents_before - &self.running_agents().await?;
+        let ended = processes.into_iter().filter(|task| killed.contains(&task.agent_id.value));
+        self.ended_tasks.ids().extend(ended.map(|task| task.task_id.value));
+        Ok(())
+    }
+
+    /// The ids of the agents that run.
+    async fn running_agents(&self) -> Result<BTreeSet<String>, ClusterError> {
+        self.ask(|node| {
+            let ids = node.agents().filter_map(|agent| agent.agent_id()).map(|id| id.as_str().to_owned());
+            Box::pin(std::future::ready(ids.collect()))
+        })
+        .await
+    }
+
+    /// The running tasks without a container. Empty if no master answers.
+    async fn process_tasks(&self) -> Vec<v1::Task> {
+        let call = master::Call { r#type: Some(master::call::Type::GetTasks.into()), ..Default::default() };
+        let Ok(Ok(Some(answer))) = tokio::time::timeout(LIST_TIMEOUT, self.operator().call(call, None)).await
+        else {
+            return Vec::new();
+        };
+        let has_image = |container: &v1::ContainerInfo| {
+            container.r#type() == container_info::Type::Docker
+                || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
+        };
+        let mut tasks = answer.get_tasks.unwrap_or_default().tasks;
+        tasks.retain(|task| {
+            task.state() == v1::TaskState::TaskRunning && !task.container.as_ref().is_some_and(has_image)
+        });
+        tasks
     }
 
     /// Restarts a part that has ended, with the state on its disk. Removes faults of the disk.
@@ -240,7 +296,13 @@ impl Cluster {
         let of = |(agent, fake): &(usize, Arc<FakeContainerizer>)| {
             let agent = *agent;
             let fake = Arc::clone(fake);
-            fake.running().into_iter().map(move |spec| Task { spec, agent, fake: Arc::clone(&fake) })
+            let ended = self.ended_tasks.clone();
+            fake.running().into_iter().map(move |spec| Task {
+                spec,
+                agent,
+                fake: Arc::clone(&fake),
+                ended: ended.clone(),
+            })
         };
         fakes.flat_map(of).collect()
     }
@@ -251,7 +313,12 @@ impl Cluster {
     /// The fake executor runs no such task now.
     pub fn task(&self, id: &str) -> Result<Task, ClusterError> {
         let found = self.fault_injector.fakes().iter().find_map(|(agent, fake)| {
-            Some(Task { spec: fake.running_task(id)?, agent: *agent, fake: Arc::clone(fake) })
+            Some(Task {
+                spec: fake.running_task(id)?,
+                agent: *agent,
+                fake: Arc::clone(fake),
+                ended: self.ended_tasks.clone(),
+            })
         });
         found.ok_or_else(|| ClusterError::Invalid(format!("no task {id} runs with the fake executor")))
     }

@@ -13,6 +13,7 @@ use mesita_node::{Addresses, BoundListeners, Failure, FaultInjector, Node, Part}
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
+use super::faults::EndedTasks;
 use super::logs::{Logs, written_last};
 use super::{Builder, ClusterError};
 
@@ -34,6 +35,7 @@ pub struct Cluster {
     operator: Arc<dyn OperatorApi>,
     directory: Arc<dyn DirectoryApi>,
     pub(super) fault_injector: FaultInjector,
+    pub(super) ended_tasks: EndedTasks,
     pub(super) logs: Logs,
     is_kept: Arc<AtomicBool>,
     keeps_on_failure: bool,
@@ -47,7 +49,7 @@ pub struct Cluster {
 }
 
 /// A request to the cluster's thread, which calls it with the node.
-type NodeRequest = Box<dyn for<'a> FnOnce(&'a mut Node) -> BoxFuture<'a, ()> + Send>;
+pub(super) type NodeRequest = Box<dyn for<'a> FnOnce(&'a mut Node) -> BoxFuture<'a, ()> + Send>;
 
 /// What the cluster's thread returns to [`start`] when every part runs.
 struct Running {
@@ -159,18 +161,13 @@ impl Cluster {
         &self,
         ask: impl for<'a> FnOnce(&'a mut Node) -> BoxFuture<'a, T> + Send + 'static,
     ) -> Result<T, ClusterError> {
-        let ended = || ClusterError::Invalid("the cluster has ended".to_owned());
-        let (answer, answered) = oneshot::channel();
-        let request: NodeRequest = Box::new(move |node| {
-            let asked = ask(node);
-            Box::pin(async move {
-                // Sending fails if the caller no longer waits for the answer.
-                let _ = answer.send(asked.await);
-            })
-        });
-        let requests = self.requests.as_ref().ok_or_else(ended)?;
-        requests.send(request).await.map_err(|_| ended())?;
-        answered.await.map_err(|_| ended())
+        ask_node(self.requests.clone(), ask).await
+    }
+
+    /// A way to the node that does not keep the cluster running.
+    #[cfg(feature = "compose")]
+    pub(super) fn weak_requests(&self) -> Option<mpsc::WeakSender<NodeRequest>> {
+        self.requests.as_ref().map(mpsc::Sender::downgrade)
     }
 
     /// Ends every task, agent and master.
@@ -225,6 +222,24 @@ impl Drop for Cluster {
     }
 }
 
+/// Does the work of [`Cluster::ask`]. `requests` is `None` if the cluster has ended.
+pub(super) async fn ask_node<T: Send + 'static>(
+    requests: Option<mpsc::Sender<NodeRequest>>,
+    ask: impl for<'a> FnOnce(&'a mut Node) -> BoxFuture<'a, T> + Send + 'static,
+) -> Result<T, ClusterError> {
+    let ended = || ClusterError::Invalid("the cluster has ended".to_owned());
+    let (answer, answered) = oneshot::channel();
+    let request: NodeRequest = Box::new(move |node| {
+        let asked = ask(node);
+        Box::pin(async move {
+            // Sending fails if the caller no longer waits for the answer.
+            let _ = answer.send(asked.await);
+        })
+    });
+    requests.ok_or_else(ended)?.send(request).await.map_err(|_| ended())?;
+    answered.await.map_err(|_| ended())
+}
+
 /// Settings of a cluster that are not in the configuration of its node.
 #[derive(Default)]
 pub(super) struct Options {
@@ -268,6 +283,7 @@ pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluste
         operator: running.operator,
         directory: running.directory,
         fault_injector: running.fault_injector,
+        ended_tasks: EndedTasks::default(),
         logs,
         is_kept,
         keeps_on_failure: options.keeps_on_failure,

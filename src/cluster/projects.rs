@@ -1,12 +1,25 @@
 //! Compose projects in a cluster. `mesita_testkit` does the work.
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use mesita_api::interfaces::ByteStream;
+use mesita_base::future::BoxFuture;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, ProgressDisplay, Reporter, escape};
+use mesita_client::{ClientError, Dialer, ProgressDisplay, Reporter, escape};
 use mesita_testkit::{Outage, Project, ProjectError, ProjectOptions, TestCluster};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc::WeakSender;
+use tokio::time::Instant;
 
+use super::handle::{NodeRequest, ask_node};
 use super::{Cluster, Executor};
+
+/// How long a request of a project waits for a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks whether a master leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Cluster {
     /// Starts a copy of a compose project that no other test shares, and returns when each service is healthy or has
@@ -41,8 +54,44 @@ impl Cluster {
     fn target(&self) -> Result<Target, ProjectError> {
         let problem =
             "projects and their faults need the cluster's HTTP API; start it without `.without_sockets()`";
-        let url = self.master_urls().into_iter().next();
-        url.map(Target::at).ok_or_else(|| ProjectError::Invalid(problem.to_owned()))
+        let urls = self.master_urls();
+        let first = Target::at(urls.first().ok_or_else(|| ProjectError::Invalid(problem.to_owned()))?);
+        if urls.len() == 1 {
+            return Ok(first);
+        }
+        let addresses = urls.iter().map(|url| Target::at(url).address().to_owned()).collect();
+        Ok(first.through(Arc::new(LeaderDialer { addresses, requests: self.weak_requests() })))
+    }
+}
+
+/// Connects to the leading master, because the test may have killed or paused any other one.
+#[derive(Debug)]
+struct LeaderDialer {
+    /// Those of the masters, by their numbers.
+    addresses: Vec<String>,
+    requests: Option<WeakSender<NodeRequest>>,
+}
+
+impl Dialer for LeaderDialer {
+    fn dial(&self) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + ELECTION_TIMEOUT;
+            loop {
+                let requests = self.requests.as_ref().and_then(WeakSender::upgrade);
+                let leader = ask_node(requests, |node| Box::pin(std::future::ready(node.leader()))).await;
+                if let Some(address) =
+                    leader.map_err(io::Error::other)?.and_then(|number| self.addresses.get(number))
+                {
+                    let stream = TcpStream::connect(address).await?;
+                    stream.set_nodelay(true)?;
+                    return Ok(Box::new(stream) as Box<dyn ByteStream>);
+                }
+                if Instant::now() >= deadline {
+                    return Err(io::Error::other("no master leads"));
+                }
+                tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            }
+        })
     }
 }
 

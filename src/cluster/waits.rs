@@ -53,7 +53,7 @@ impl WaitError {
 }
 
 impl Cluster {
-    /// Waits until a master leads. Returns its number, counted from 0.
+    /// Waits until a master leads. Returns its number, counted from 0. One that was just cut off leads until it notices that.
     ///
     /// # Errors
     /// No master leads within this time.
@@ -134,7 +134,8 @@ impl Cluster {
         .await
     }
 
-    /// Waits until every agent is connected to the leading master, also agents that were killed or cut off.
+    /// Waits until every agent is connected to the leading master, also agents that were killed or cut off. One that was
+    /// just cut off counts as connected until the master notices that.
     ///
     /// # Errors
     /// An agent is not connected within this time.
@@ -176,11 +177,16 @@ impl Cluster {
     }
 
     async fn is_healthy(&self, id: &str) -> Result<(), Vec<String>> {
-        let embed = Embed { last_failure: true, pods_as_apps: true, ..Embed::default() };
+        let tasks = !self.ended_tasks.ids().is_empty();
+        let embed = Embed { last_failure: true, tasks, pods_as_apps: true, ..Embed::default() };
         let marathon = self.marathon();
         let found = marathon.call(Request::GetApp { id: id.to_owned(), embed }, None).await;
         let answer = found.map_err(|refusal| vec![refusal.to_string()])?.body;
         let app: ListedApp = readable_part(&answer["app"]);
+        let mut counted = app.tasks.iter().filter(|task| task.state == "TASK_RUNNING");
+        if let Some(task) = counted.find(|task| self.ended_tasks.ids().contains(&task.id)) {
+            return Err(vec![format!("the task {} has ended, and no master has heard of that", task.id)]);
+        }
         let wanted = app.instances;
         let running = app.tasks_running;
         let healthy = if app.health_checks.is_empty() { running } else { app.tasks_healthy };

@@ -176,6 +176,12 @@ impl FaultApi for InjectedFaults {
     async fn list(&self) -> Result<Vec<ActiveFault>, ApiError> {
         // A client that has just deleted a project must not see its faults.
         self.heal_obsolete().await;
+        // One that has just started a container relies on the listed faults. The run loop logs a lasting failure.
+        if self.0.has_project_faults()
+            && let Err(error) = self.0.links()?.refresh().await
+        {
+            tracing::debug!(%error, "a container may still lack its faults");
+        }
         Ok(self.0.active())
     }
 

@@ -30,6 +30,10 @@ impl LinkFaults {
         match *self {}
     }
 
+    pub(super) async fn refresh(&self) -> Result<(), ApiError> {
+        match *self {}
+    }
+
     pub(super) fn hits(&self, _id: u64) -> Vec<mesita_api::faults::LinkPackets> {
         match *self {}
     }

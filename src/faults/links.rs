@@ -70,6 +70,14 @@ impl LinkFaults {
         self.ask(|reply| Command::Add(id, fault, replicas, reply)).await
     }
 
+    /// Returns when the faults apply to all containers that run now.
+    ///
+    /// # Errors
+    /// [`ApiError::Unavailable`] if the engine fails, or after [`LinkFaults::stop`].
+    pub async fn refresh(&self) -> Result<(), ApiError> {
+        self.ask(Command::Refresh).await
+    }
+
     /// The packets that a fault in effect has hit.
     #[must_use]
     pub fn hits(&self, id: u64) -> Vec<LinkPackets> {

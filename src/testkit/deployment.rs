@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate};
 use mesita_client::Reporter;
+use mesita_client::services::faults::FaultClient;
 
 use super::addresses::Forwarder;
 use super::definitions::TestDefinitions;
@@ -54,7 +55,17 @@ impl Deployment {
     /// Asks for a change, and waits for it within the timeout of the project.
     pub(super) async fn release(&self, awaited: &str, change: ProjectChange) -> Result<(), ProjectError> {
         let remote = self.remote()?;
-        remote.within(self.timeout, awaited, remote.release(change)).await
+        let releasing = async {
+            remote.release(change).await?;
+            self.await_faults().await
+        };
+        remote.within(self.timeout, awaited, releasing).await
+    }
+
+    /// Waits until the faults of the project apply to its new containers. The cluster lists its faults only then.
+    async fn await_faults(&self) -> Result<(), ProjectError> {
+        FaultClient::new(&self.remote.target)?.list().await?;
+        Ok(())
     }
 
     /// The request that gives services these numbers of containers, and leaves the present ones alone.
@@ -97,7 +108,7 @@ impl Deployment {
                     *waiting = self.stale_services(&status).await?;
                     let services = client.status().await?.map(|status| status.services);
                     if waiting.is_empty() && services == Some(status.services) {
-                        return Ok(());
+                        return self.await_faults().await;
                     }
                 }
                 HealthStep::Wait(services) => {

@@ -17,10 +17,11 @@ use super::definitions::TestDefinitions;
 use super::deployment::Deployment;
 use super::error::ProjectError;
 use super::faults::{self, Link, Outage};
+use super::health::has_completed;
 use super::jobs::declared_jobs;
 use super::ownership::OwnedProject;
 use super::readiness::VolumeContent;
-use super::remote::remove_containers;
+use super::remote::{remove_containers, selection};
 use super::service::Service;
 
 /// A compose project that runs for one test, with a name, ports, networks and volumes of its own.
@@ -33,6 +34,15 @@ pub struct Project {
     warnings: Vec<String>,
     /// The definitions at each checkpoint, by its directory. They have the numbers of replicas at that time.
     saved: Mutex<BTreeMap<PathBuf, Arc<TestDefinitions>>>,
+    /// Locked during a checkpoint or a reset. It keeps its value if the test drops that future.
+    unfinished: tokio::sync::Mutex<Option<UnfinishedWork>>,
+}
+
+/// An operation that stops services, and has not started them again.
+enum UnfinishedWork {
+    /// These services ran before it.
+    Checkpoint(BTreeSet<String>),
+    Reset,
 }
 
 /// Tells the handles of services when their project ends.
@@ -51,6 +61,7 @@ impl Project {
             ownership,
             warnings,
             saved: Mutex::default(),
+            unfinished: tokio::sync::Mutex::default(),
         }
     }
 
@@ -140,12 +151,31 @@ impl Project {
     ///
     /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy, and
     /// leaves the other replicas alone. It leaves out the services that [`Service::stop`] has stopped. A health
-    /// check notices a broken link only after its `retries`.
+    /// check notices a broken link only after its `retries`. It also starts what a cancelled [`Project::checkpoint`] has stopped.
     ///
     /// # Errors
-    /// The time is over, or a service has failed by itself and has no restart policy.
+    /// The time is over, a service has failed by itself and has no restart policy, or the last reset was cancelled.
     pub async fn wait_healthy(&self, timeout: Duration) -> Result<(), ProjectError> {
+        let finishing = async { self.finish(&mut *self.unfinished.lock().await).await };
+        self.deployment.0.remote.within(timeout, "the end of a checkpoint or a reset", finishing).await?;
         self.deployment.0.wait_healthy(timeout).await
+    }
+
+    /// Starts the services of a cancelled checkpoint. The volumes of a cancelled reset may have any content, so that is an error.
+    async fn finish(&self, unfinished: &mut Option<UnfinishedWork>) -> Result<(), ProjectError> {
+        match unfinished {
+            None => return Ok(()),
+            Some(UnfinishedWork::Checkpoint(services)) => {
+                let start = ProjectChange::Start(selection(services.clone(), Goal::Healthy));
+                self.deployment.0.release("the start after a cancelled checkpoint", start).await?;
+            }
+            Some(UnfinishedWork::Reset) => {
+                let problem = "a reset was cancelled, so services may be down and volumes incomplete; call `reset` again";
+                return Err(ProjectError::Invalid(problem.to_owned()));
+            }
+        }
+        *unfinished = None;
+        Ok(())
     }
 
     /// Gives services new containers, on the present volumes. Returns when they are healthy.
@@ -205,7 +235,14 @@ impl Project {
         let definitions = self.deployment.0.definitions();
         let jobs = declared_jobs(&definitions.loaded.project);
         let options = SaveOptions { jobs, timeout: *timeout, reporter: &**reporter };
-        Box::pin(checkpoint::save_in(remote, &directory, &options, std::future::pending())).await?;
+        let mut unfinished = self.unfinished.lock().await;
+        self.finish(&mut unfinished).await?;
+        let mut running = remote.status().await?.services;
+        running.retain(|_, service| !service.is_one_off && !service.is_stopped && !has_completed(service));
+        *unfinished = Some(UnfinishedWork::Checkpoint(running.into_keys().collect()));
+        let saved = Box::pin(checkpoint::save_in(remote, &directory, &options, std::future::pending())).await;
+        *unfinished = None;
+        saved?;
         let restored = TestDefinitions::clone(&definitions).for_volumes(VolumeContent::Restored);
         self.saved().insert(directory.clone(), Arc::new(restored));
         Ok(Checkpoint { directory })
@@ -243,6 +280,8 @@ impl Project {
         let Some(definitions) = self.saved().get(&checkpoint.directory).cloned() else {
             return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
         };
+        let mut unfinished = self.unfinished.lock().await;
+        *unfinished = Some(UnfinishedWork::Reset);
         deployment.set_definitions(definitions);
         let resetting = async {
             let services = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
@@ -257,7 +296,9 @@ impl Project {
             }
             Ok(())
         };
-        remote.within(deployment.timeout, "the reset", resetting).await
+        let outcome = remote.within(deployment.timeout, "the reset", resetting).await;
+        *unfinished = None;
+        outcome
     }
 
     fn saved(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<TestDefinitions>>> {

@@ -16,10 +16,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The report on a project. It says which of its parts are missing, and why.
 pub(super) async fn report(target: &Target, engine: &ProjectContainers) -> String {
-    let (state, output) = tokio::join!(
-        part("its state", state(target, &engine.project)),
-        part("its output", last_lines(engine))
-    );
+    let (state, output) =
+        tokio::join!(part("its state", state(target, engine)), part("its output", last_lines(engine)));
     let title = vec![format!("the project {}:", engine.project)];
     [title, state, output].concat().join("\n")
 }
@@ -32,12 +30,19 @@ async fn part(subject: &str, lines: impl Future<Output = Result<Vec<String>, Cli
     lines.unwrap_or_else(|error| vec![format!("  {subject} cannot be read: {error}")])
 }
 
-async fn state(target: &Target, project: &str) -> Result<Vec<String>, ClientError> {
+async fn state(target: &Target, engine: &ProjectContainers) -> Result<Vec<String>, ClientError> {
+    let project = &engine.project;
     // A project that the cluster has not got, or has deleted, has no services.
     let status = ProjectClient::new(target, project)?.status().await?.unwrap_or_default();
+    // Only the engine knows of pauses. The other part of the report says so if it does not answer.
+    let mut paused = match tokio::time::timeout(ANSWER_TIMEOUT / 2, engine.list()).await {
+        Ok(Ok(containers)) => containers,
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    };
+    paused.retain(|container| container.state() == "paused");
     let mut lines = Vec::new();
     for (name, service) in &status.services {
-        lines.push(format!("  {name}: {}", service_state(service)));
+        lines.push(format!("  {name}: {}", service_state(service, &paused)));
         // The reasons of a healthy service are about its past, such as the kill before a reset.
         if service.will_start
             || service.tasks.iter().any(|task| task.is_healthy != Some(true) || task.exit_code.is_some())
@@ -50,9 +55,11 @@ async fn state(target: &Target, project: &str) -> Result<Vec<String>, ClientErro
     Ok(lines)
 }
 
-fn service_state(service: &ServiceStatus) -> String {
+fn service_state(service: &ServiceStatus, paused: &[ServiceContainer]) -> String {
+    let is_paused = |task: &TaskStatus| paused.iter().any(|one| task.container.as_ref() == Some(&one.name));
     let task_state = |task: &TaskStatus| match (task.exit_code, task.is_healthy) {
         (Some(code), _) => format!("exited with {code}"),
+        _ if is_paused(task) => "paused".to_owned(),
         (None, Some(true)) if super::health::is_running(task) => "healthy".to_owned(),
         (None, Some(false)) if super::health::is_running(task) => "unhealthy".to_owned(),
         _ => task.state.trim_start_matches("TASK_").to_lowercase(),

@@ -3,10 +3,10 @@
 use std::process::{Command, Stdio};
 
 use mesita::Cluster;
-use mesita::cluster::Executor;
+use mesita::cluster::{Executor, Part};
 use serde_json::{Value, json};
 
-use crate::support::{own_run_id, processes_of, program, request, wait_for};
+use crate::support::{DEADLINE, own_run_id, processes_of, program, request, wait_for};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
@@ -107,6 +107,44 @@ fn a_wait_that_is_in_vain_says_why() {
     let error = cluster.wait_healthy("/nobody", Duration::from_millis(50)).expect_err("there is none");
     assert!(error.to_string().contains("nobody"), "{error}");
     cluster.shutdown().expect("nothing is left");
+}
+
+#[test]
+fn a_wait_after_the_exit_of_a_task_is_for_its_successor() {
+    let cluster = Cluster::builder().testing().start_blocking().expect("a cluster");
+    cluster
+        .deploy(json!({ "id": "/web", "cmd": "x", "cpus": 0.1, "mem": 32, "instances": 2 }))
+        .expect("taken");
+    cluster.wait_healthy("/web", DEADLINE).expect("healthy");
+    // The master hears of the exit late.
+    cluster.delay(std::time::Duration::from_millis(50));
+    cluster.tasks()[0].exit(137).expect("it runs");
+    cluster.wait_healthy("/web", DEADLINE).expect("healthy");
+    assert_eq!(cluster.tasks().len(), 2);
+}
+
+#[test]
+fn a_wait_after_the_crash_of_an_agent_is_for_new_processes() {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    for has_program in [true, false] {
+        runtime.block_on(async {
+            let cluster = start(has_program).await;
+            let app = json!({ "id": "/one", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32 });
+            cluster.deploy(app).await.expect("taken");
+            cluster.wait_healthy("/one", DEADLINE).await.expect("healthy");
+            let task = || {
+                let (_, body) = request(&cluster.marathon_url(), "GET", "/v2/tasks", &[], b"");
+                serde_json::from_slice::<Value>(&body).expect("JSON")["tasks"][0]["id"].take()
+            };
+            let first = task();
+            for agent in [Part::Agent(0), Part::Agent(1)] {
+                cluster.kill(agent).await.expect("it runs");
+                cluster.restart(agent).await.expect("it starts");
+            }
+            cluster.wait_healthy("/one", DEADLINE).await.expect("healthy");
+            assert_ne!(task(), first);
+        });
+    }
 }
 
 #[test]

@@ -184,6 +184,70 @@ fn a_project_without_volumes_has_checkpoints() -> Result<(), ProjectError> {
     web.exec(Command::shell("echo > /later"))?.check()?;
     shop.reset(&checkpoint)?;
     assert!(!web.exec(Command::shell("ls /"))?.check()?.stdout.contains("later"));
+    web.pause()?;
+    assert!(shop.report().contains("  web: paused\n"), "{}", shop.report());
+    Ok(())
+}
+
+#[test]
+fn a_project_outlives_the_first_master() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    folder.save(&json!({ "services": { "web": folder.service("exec sleep 1000", json!({})) } }));
+    let cluster = builder().masters(3).start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    cluster.kill_master(0).expect("it runs");
+    shop.wait_healthy(SOON)?;
+    shop.service("web")?.restart()?;
+    shop.down()?;
+    assert_eq!(left(&folder), [""; 0]);
+    Ok(())
+}
+
+/// Drops `work` as soon as the cluster has stopped the service web for it.
+async fn cancel_while_stopped<T>(shop: &Project, work: impl Future<Output = T>) -> Result<(), ProjectError> {
+    let stopped = async {
+        while !shop.status().await?.services["web"].is_stopped {}
+        Ok(())
+    };
+    tokio::select! {
+        _ = Box::pin(work) => panic!("the service was never seen stopped"),
+        stopped = stopped => stopped,
+    }
+}
+
+#[test]
+fn a_wait_for_health_notices_a_cancelled_checkpoint_or_reset() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let web = folder.service("exec sleep 1000", json!({ "volumes": ["data:/data"] }));
+    folder.save(&json!({ "services": { "web": web }, "volumes": { "data": {} } }));
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let cluster = builder().start().await.expect("a cluster");
+        let shop = cluster.up(folder.path()).await?;
+        let checkpoint = shop.checkpoint().await?;
+        cancel_while_stopped(&shop, shop.checkpoint()).await?;
+        shop.wait_healthy(SOON).await?;
+        shop.service("web")?.exec(Command::shell("true")).await?.check()?;
+
+        cancel_while_stopped(&shop, shop.reset(&checkpoint)).await?;
+        let refusal = shop.wait_healthy(SOON).await.expect_err("the service is down").to_string();
+        assert!(refusal.contains("call `reset` again"), "{refusal}");
+        shop.reset(&checkpoint).await?;
+        shop.wait_healthy(SOON).await
+    })
+}
+
+#[test]
+fn a_fault_applies_to_a_restarted_service_when_the_restart_returns() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    folder.save(&json!({ "services": { "web": folder.service(SERVER, json!({ "ports": ["80"], "tmpfs": "/data" })) } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    let web = shop.service("web")?;
+    let _outage = shop.link("@test", "web")?.cut()?;
+    web.restart()?;
+    // The relay's device shows in the network of the container.
+    let devices = web.exec(Command::shell("cat /proc/net/dev"))?.check()?.stdout;
+    assert!(devices.contains("mesita"), "{devices}");
     Ok(())
 }
 

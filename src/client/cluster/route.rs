@@ -17,6 +17,8 @@ pub(super) enum Route {
     /// Plain HTTP, or whatever the URL of a Marathon says.
     #[default]
     Plain,
+    /// Plain HTTP, to the master that a dialer chooses for each connection.
+    ChosenMaster(Arc<dyn Dialer>),
     /// TLS, with a certificate from an authority that this machine trusts.
     Tls,
     /// TLS, with the certificate of a master.
@@ -30,6 +32,7 @@ impl Route {
     pub(super) fn dialer(&self) -> Option<Arc<dyn Dialer>> {
         match self {
             Self::Plain | Self::Tls => None,
+            Self::ChosenMaster(dialer) => Some(Arc::clone(dialer)),
             Self::PinnedTls(tls) => Some(Arc::clone(tls) as _),
             Self::Ssh(ssh) => Some(Arc::clone(ssh) as _),
         }

@@ -21,7 +21,7 @@ use crate::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKE
 use crate::local::clusters::{self, RunningCluster, list, nodes};
 use crate::local::folder;
 use crate::local::project::Project;
-use crate::{ClientError, HttpAgent, Result};
+use crate::{ClientError, Dialer, HttpAgent, Result};
 
 /// Timeout of an API call. The cluster answers reads and writes at once, unless something is wrong.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,7 +109,7 @@ impl Target {
             (Some(token), _) => Token::given(token),
             (None, Route::Plain) => Token::found_by(Arc::new(read_own_token)),
             (None, Route::Ssh(ssh)) => Token::found_by(Arc::new(move |_, file| ssh.own_token(file))),
-            (None, Route::Tls | Route::PinnedTls(_)) => Token::default(),
+            (None, Route::Tls | Route::PinnedTls(_) | Route::ChosenMaster(_)) => Token::default(),
         };
         Self { token, ..self }
     }
@@ -117,6 +117,12 @@ impl Target {
     /// The cluster with this base URL.
     pub fn at(base: impl Into<String>) -> Self {
         Self { base: base.into(), route: Route::Plain, token: Token::default(), project: None }
+    }
+
+    /// The same cluster, at the master that `dialer` chooses for each connection.
+    #[must_use]
+    pub fn through(self, dialer: Arc<dyn Dialer>) -> Self {
+        Self { route: Route::ChosenMaster(dialer), ..self }
     }
 
     /// A Marathon, whose URL can begin with `https://`, contain a login, and end with a path.
@@ -155,7 +161,7 @@ impl Target {
 
     /// Whether requests travel through TLS or SSH.
     pub const fn is_encrypted(&self) -> bool {
-        !matches!(self.route, Route::Plain)
+        !matches!(self.route, Route::Plain | Route::ChosenMaster(_))
     }
 
     /// `host:port` of the cluster, or the URL of an encrypted one.

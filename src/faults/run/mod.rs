@@ -36,6 +36,7 @@ pub(crate) type Reply = oneshot::Sender<Result<(), ApiError>>;
 pub(crate) enum Command {
     Add(u64, Fault, Vec<Replica>, Reply),
     Remove(u64, Reply),
+    Refresh(Reply),
     Stop,
 }
 
@@ -76,6 +77,13 @@ pub(crate) async fn run(
                 } else {
                     Err(ApiError::NotFound(format!("there is no fault {id}")))
                 }));
+            }
+            Some(Command::Refresh(reply)) => {
+                let refreshed = match &mut supervisor {
+                    Some(supervisor) => supervisor.refresh_until_applied(MAX_ATTEMPTS).await,
+                    None => Ok(()),
+                };
+                drop(reply.send(refreshed.map_err(ApiError::from)));
             }
             Some(Command::Stop) | None => break,
         }
@@ -126,10 +134,8 @@ impl Supervisor {
         containers::add_hosts(&self.client, &mut self.containers, std::slice::from_ref(&link)).await?;
         self.faults.push(link);
         let mut result = self.start_and_apply().await;
-        for _ in 1..MAX_ATTEMPTS {
-            if result.is_err() {
-                result = self.refresh().await;
-            }
+        if result.is_err() {
+            result = self.refresh_until_applied(MAX_ATTEMPTS - 1).await;
         }
         if result.is_err() {
             self.remove(id).await;
@@ -163,6 +169,16 @@ impl Supervisor {
         // The peers of a new container get their routes first, because its relay takes a while to start.
         let applied = self.relays.apply(&self.faults, &self.containers).await;
         applied.and(self.start_and_apply().await)
+    }
+
+    /// Refreshes until that succeeds, at most `attempts` times.
+    async fn refresh_until_applied(&mut self, attempts: u32) -> Result<(), RelayError> {
+        for _ in 1..attempts {
+            if self.refresh().await.is_ok() {
+                return Ok(());
+            }
+        }
+        self.refresh().await
     }
 
     async fn follow_engine_until_command(
