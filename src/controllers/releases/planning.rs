@@ -365,7 +365,6 @@ impl ReleaseDraft<'_> {
 
     /// Whether a service mounts the unnamed volumes of another one (`volumes_from`), which has got new ones since.
     fn shares_replaced_volumes(&self, stored: &AppSpec) -> bool {
-        let Some(config_ns) = self.view.config_ns(stored.id()) else { return false };
         let group = project_group(self.project);
         stored.parameters().any(|parameter| {
             let Parameter::VolumesFrom { source: OtherContainer::Service(name), .. } = parameter else {
@@ -373,8 +372,19 @@ impl ReleaseDraft<'_> {
             };
             let mut others = self.view.apps_in(&group).filter_map(|id| self.apps.get(id));
             let kept = others.find(|other| name_of(other) == name).and_then(|source| source.kept.as_ref());
-            kept.is_some_and(|kept| kept.volumes_generation > volumes_generation_at(config_ns))
+            kept.zip(self.containers_defined_ns(stored))
+                .is_some_and(|(kept, defined_ns)| kept.volumes_generation > volumes_generation_at(defined_ns))
         })
+    }
+
+    /// When a service got its present containers. A restart is a new configuration in the same containers.
+    fn containers_defined_ns(&self, stored: &AppSpec) -> Option<i64> {
+        let hash_of = |app: &AppSpec| app.kept.as_ref().map(|kept| kept.hash.clone());
+        let has_same_hash = |version: &&AppVersion| {
+            AppSpec::of_version(version).is_ok_and(|app| hash_of(&app) == hash_of(stored))
+        };
+        let first = self.state.apps().get(stored.id())?.versions().take_while(has_same_hash).last()?;
+        Some(first.last_config_change_ns)
     }
 
     /// Restarts the services that follow those whose containers are replaced (`restart: true` in `depends_on`).

@@ -334,16 +334,18 @@ fn a_service_follows_the_new_unnamed_volumes_of_the_one_whose_volumes_it_shares(
     let parameters = json!([{ "key": "volumes-from", "value": "service:data" }]);
     user.app["container"] = json!({ "type": "DOCKER", "docker": { "image": "x", "parameters": parameters } });
     let mut script = Script::with_project(&[data(), user.clone()]);
-    let mut up = |services: &[ServiceDefinition]| {
+    let mut release = |change: &ProjectChange| {
         script.run_for(seconds(1));
-        let actions = script.release(&apply(services)).actions;
+        let actions = script.release(change).actions;
         script.start_all();
         actions.get("user").copied()
     };
-    let both = [data(), user];
-    assert_eq!(up(&both), Some(ServiceAction::Keep));
-    up(&[ServiceDefinition { recreate: Recreate::Always, renews_volumes: true, ..data() }]);
-    assert_eq!([up(&both), up(&both)], [ServiceAction::Recreate, ServiceAction::Keep].map(Some));
+    let both = apply(&[data(), user]);
+    assert_eq!(release(&both), Some(ServiceAction::Keep));
+    release(&apply(&[ServiceDefinition { recreate: Recreate::Always, renews_volumes: true, ..data() }]));
+    // The old container starts again, with the old volumes.
+    assert_eq!(release(&ProjectChange::Restart(Selection::default())), Some(ServiceAction::Restart));
+    assert_eq!([release(&both), release(&both)], [ServiceAction::Recreate, ServiceAction::Keep].map(Some));
 }
 
 #[test]
