@@ -61,6 +61,7 @@ impl Worker {
         let order = order.clone();
         let meter = meter.clone();
         let work = tokio::spawn(async move {
+            let _pausing = worker.0.pauses.read().await;
             let copied = Box::pin(worker.pause_and_copy(&order, &meter)).await;
             let released = worker.release_containers(&order).await;
             with_cleanup(copied, released)

@@ -73,6 +73,8 @@ struct Shared {
     /// Unset until the node has joined its cluster.
     cluster: OnceLock<ClusterAccess>,
     jobs: Mutex<Jobs>,
+    /// Each snapshot that pauses containers has a read guard, so that the end of the node can wait for them.
+    pauses: tokio::sync::RwLock<()>,
     #[cfg(feature = "docker")]
     engine: mesita_docker::containerizer::EngineVolumes,
 }
@@ -92,6 +94,7 @@ impl Worker {
             node,
             cluster: OnceLock::new(),
             jobs: Mutex::default(),
+            pauses: tokio::sync::RwLock::default(),
             #[cfg(feature = "docker")]
             engine: Default::default(),
         }))
@@ -110,6 +113,8 @@ impl Worker {
                 has_unpaused = has_unpaused || worker.end_all_pauses(&work_dirs).await;
             }
             *worker.jobs() = Jobs::default();
+            // A request to pause may still be on its way to the engine. The records name its container in any case.
+            let _no_new_pause = tokio::time::timeout(UNPAUSE_TIMEOUT, worker.0.pauses.write()).await;
             worker.end_all_pauses(&work_dirs).await;
             Ok(())
         });
