@@ -86,7 +86,8 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
             }
         }
     }
-    let verb = |id: &String| if unchanged.contains(id) { "unchanged" } else { "deployed" };
+    let changed = if arguments.detach { "deploying" } else { "deployed" };
+    let verb = |id: &String| if unchanged.contains(id) { "unchanged" } else { changed };
     let lines = ids.iter().map(|id| format!("{} {id}", verb(id))).collect();
     printer.report(&Report::new(
         json!({ "schema": 1, "deployment": change.deployment, "services": ids, "unchanged": unchanged }),

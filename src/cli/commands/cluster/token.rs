@@ -64,6 +64,10 @@ async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report> {
             ClientError::usage(problem).hint("give one of --read, --role ROLE, --project NAME, --admin")
         );
     }
+    if arguments.expires.is_some_and(|expires| expires.as_secs() == 0) {
+        return Err(ClientError::usage(format!("the token {} would expire at once", arguments.name))
+            .hint("leave out --expires for a token that never expires"));
+    }
     let request = ApiTokenRequest {
         name: arguments.name,
         admin: arguments.admin,
