@@ -444,9 +444,9 @@ fn surplus(
         allowed_kills = old.len().saturating_sub(desired_instances.saturating_sub(healthy_new));
     }
     if allowed_kills == 0 && full && groups.ending == 0 {
-        // The upgrade is stuck because every place is taken. Kill unhealthy instances to make room. If none has to stay
-        // healthy, there is no need to wait for the first result of a health check.
-        let spared = if limits.min_healthy == 0 { Health::Healthy } else { Health::Unknown };
+        // The upgrade is stuck because every place is taken. Kill unhealthy instances to make room. If enough others
+        // are healthy, there is no need to wait for the first result of a health check, which a broken version may never give.
+        let spared = if healthy >= limits.min_healthy { Health::Healthy } else { Health::Unknown };
         let unhealthy = old.iter().filter(|(_, status)| status.health() < spared).count();
         allowed_kills = unhealthy.min(desired_instances.saturating_sub(new.len() + groups.launching));
     }

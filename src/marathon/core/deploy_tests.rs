@@ -375,3 +375,24 @@ fn a_forced_deployment_replaces_all_services_of_a_stuck_step() {
     script.commit();
     assert!(script.state.deployments().is_empty());
 }
+
+#[test]
+fn a_correction_takes_the_places_of_a_version_that_is_still_in_its_grace_period() {
+    let strategy = json!({ "minimumHealthCapacity": 0.5, "maximumOverCapacity": 0 });
+    let (mut script, good) = upgrading(strategy.clone());
+    for task in script.take_kills() {
+        script.update(&task, TaskKilled);
+    }
+    script.commit();
+    script.launch_all();
+    let mut broken = script.take_launches();
+    broken.iter().for_each(|task| script.update(task, TaskRunning));
+    script.commit();
+    assert_eq!((broken.len(), good.len()), (2, 4));
+
+    script.put(&[app("/a", 4, json!({ "healthChecks": [check(json!({}))], "upgradeStrategy": strategy }))]);
+    let mut killed = script.take_kills();
+    killed.sort();
+    broken.sort();
+    assert_eq!(killed, broken);
+}
