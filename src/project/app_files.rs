@@ -13,6 +13,7 @@ use mesita_client::{ClientError, Result};
 use mesita_compose::reader::read_document;
 use mesita_definitions::routes::RequestedRoutes;
 use mesita_definitions::{AppSpec, files, overlap_warning, virtual_address_warning};
+use mesita_docker::containerizer::SANDBOX_PATH;
 
 use crate::workload::Workload;
 
@@ -43,11 +44,40 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<Workload>> {
     Ok(apps)
 }
 
-/// Warns if an update of an app or a pod could run two servers on the same data directory, or if a label has no effect.
+/// Warns if an update of an app or a pod could run two servers on the same data directory, or if a label or a volume has no effect.
 pub fn warnings(app: &AppSpec) -> Vec<String> {
-    let found = overlap_warning(app).into_iter().chain(virtual_address_warning(app));
+    let found = overlap_warning(app)
+        .into_iter()
+        .chain(virtual_address_warning(app))
+        .chain(unused_volume_warning(app));
     let routes = RequestedRoutes::of(app).problems.into_iter().map(|problem| format!("it has {problem}"));
     found.chain(routes).map(|warning| format!("{}: {warning}", app.id())).collect()
+}
+
+/// Warns of a persistent volume in the sandbox of a Docker app that names the sandbox nowhere. Its program starts in the
+/// directory of its image, so a relative path leads to files that end with the container.
+fn unused_volume_warning(app: &AppSpec) -> Option<String> {
+    let definition = &app.definition;
+    if !definition.is_docker() {
+        return None;
+    }
+    let volumes = &definition.container.as_ref()?.volumes;
+    let is_mapped = |path: &str| {
+        volumes
+            .iter()
+            .filter_map(|other| other.host_path.as_ref())
+            .any(|source| Path::new(source).starts_with(path))
+    };
+    let unmapped =
+        volumes.iter().find(|volume| volume.persistent.is_some() && !is_mapped(&volume.container_path))?;
+    let text = serde_json::json!(definition).to_string();
+    if text.contains(SANDBOX_PATH) || text.contains("MESOS_SANDBOX") {
+        return None;
+    }
+    let path = &unmapped.container_path;
+    Some(format!(
+        "its volume is at {SANDBOX_PATH}/{path}, but as in Mesos the image starts elsewhere, so data in the relative path {path} ends with the container; use the full path"
+    ))
 }
 
 /// Warns of each route of these apps that another app asks for, too. `/v2` accepts that, because marathon-lb's blue-green
@@ -143,5 +173,21 @@ mod tests {
 
         let error = read(&[path.clone(), path]).expect_err("each id occurs twice");
         assert!(error.message.ends_with(r#"apps.json: the app "/db" is defined twice"#), "{error}");
+    }
+
+    #[test]
+    fn a_persistent_volume_that_a_docker_app_does_not_use_gets_a_warning() {
+        let warnings_with = |data: &str, mapping: &[serde_json::Value]| {
+            let volume =
+                serde_json::json!({ "containerPath": "pgdata", "mode": "RW", "persistent": { "size": 10 } });
+            let volumes = [&[volume], mapping].concat();
+            let container = serde_json::json!({ "type": "DOCKER", "docker": { "image": "postgres" }, "volumes": volumes });
+            let app = serde_json::json!({ "id": "/pg", "env": { "PGDATA": data }, "container": container });
+            unused_volume_warning(&AppSpec::of_document(&app).expect("an app"))
+        };
+        assert!(warnings_with("pgdata", &[]).is_some_and(|text| text.contains("/mnt/mesos/sandbox/pgdata")));
+        assert_eq!(warnings_with("/mnt/mesos/sandbox/pgdata", &[]), None);
+        let mapping = serde_json::json!({ "containerPath": "/data", "hostPath": "pgdata", "mode": "RW" });
+        assert_eq!(warnings_with("/data", &[mapping]), None);
     }
 }

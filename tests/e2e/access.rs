@@ -154,6 +154,9 @@ fn limited_tokens_count_at_every_master() {
     let second = Node::start(&data[1], &join);
     let reader = cluster(&second, &["token", "create", "monitoring", "--read"]);
     let batch = cluster(&second, &["token", "create", "batch", "--role", "batch", "--expires", "1h"]);
+    let (is_created, said) =
+        crate::nodes::cli(&first, &["cluster", "token", "create", "x", "--read", "--expires", "0s"]);
+    assert!(!is_created && said.contains("would expire at once"), "{said}");
     let listed = cluster(&first, &["token", "ls"]);
     assert!(
         listed.contains("monitoring") && listed.contains("batch") && !listed.contains(&reader),

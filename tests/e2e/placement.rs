@@ -112,6 +112,12 @@ fn a_drain_fails_if_a_replacement_never_becomes_healthy_and_names_what_cannot_mo
         (active == 2).then_some(())
     });
 
+    std::fs::write(&file, apps.to_string().replace("touch up", "touch up again")).expect("written");
+    assert!(cli(&first, &["deploy", "-d", &file.display().to_string()]).1.contains("deploying /web"));
+    let (_, said) = cli(&first, &["cluster", "drain", "one"]);
+    assert!(said.contains("the update of /web is unfinished"), "{said}");
+    assert!(cli(&first, &["cluster", "reactivate", "one"]).0);
+
     let (has_succeeded, said) =
         cli(&first, &["cluster", "drain", "one", "--wait", "--deadline", "0s", "--timeout", "10s"]);
     assert!(!has_succeeded && said.contains("one is drained, but no instance of /web is healthy"), "{said}");

@@ -95,6 +95,11 @@ impl Service {
         self.outdated == 0 && self.has_all_instances()
     }
 
+    /// Whether an instance runs an earlier configuration.
+    pub fn has_outdated_instances(&self) -> bool {
+        self.outdated > 0
+    }
+
     /// Whether all instances run, healthy if the service has health checks, or have completed their work.
     pub fn has_all_instances(&self) -> bool {
         self.facts().has_all_instances()

@@ -149,9 +149,14 @@ async fn announce(
                 continue;
             }
         }
-        if services.find(id).await?.is_some_and(|service| !is_down(&service)) {
-            moving.push(id.clone());
+        let Some(service) = services.find(id).await?.filter(|service| !is_down(service)) else { continue };
+        // A compose service moves in the version that has served.
+        if app.kept.is_none() && service.has_outdated_instances() {
+            printer.warning(&format!(
+                "the update of {id} is unfinished, and only its new version starts elsewhere; if that does not work, `mesita cluster reactivate {node}` before the deadline keeps the old one"
+            ));
         }
+        moving.push(id.clone());
     }
     let needs_answer = leaves_data && !arguments.leave_host_paths && data_loss::can_ask();
     if needs_answer && !data_loss::agrees(&format!("Drain {node} and leave that data behind?"), printer) {

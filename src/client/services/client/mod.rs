@@ -5,11 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::http_names::CLUSTER_PATH;
-use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::{Detail, Explanation};
 use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
-use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
 use mesita_definitions::{AppSpec, StoppingTasks};
 use mesita_messages::deployments::{DeploymentId, StartedDeployment};
 use mesita_messages::listed::readable_part;
@@ -18,6 +16,7 @@ use mesita_messages::services::DetailedExplanation;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::definitions::{drop_container_state, without_default_role};
 use super::names::{container_of, with_short_names};
 use super::state::{Deployment, Instance, Service};
 use crate::cluster::target::Target;
@@ -25,6 +24,7 @@ use crate::http::{HttpClient, Reply};
 use crate::{ClientError, Exit, Reporter, Result};
 
 pub mod changed_inputs;
+mod definitions;
 
 const WRONG_SERVER_HINT: &str = "check that this is the address of a mesita cluster or of Marathon";
 
@@ -502,16 +502,6 @@ impl MarathonClient {
     }
 }
 
-/// Lets the cluster choose the role of a definition that names none, because its group may enforce one.
-fn without_default_role(mut definition: Value) -> Value {
-    if definition["role"] == "*"
-        && let Some(members) = definition.as_object_mut()
-    {
-        members.shift_remove("role");
-    }
-    definition
-}
-
 /// Reads an answer of the cluster.
 pub fn typed<T: DeserializeOwned>(answer: Value) -> Result<T> {
     serde_json::from_value(answer)
@@ -534,20 +524,6 @@ pub fn if_found<T>(answer: Result<T>) -> Result<Option<T>> {
 /// Does what [`if_found`] does, also if the leader refuses the request because another master has an earlier version.
 pub(super) fn if_served<T>(answer: Result<T>) -> Result<Option<T>> {
     if answer.as_ref().is_err_and(|error| error.is_unsupported) { Ok(None) } else { if_found(answer) }
-}
-
-/// Removes what the cluster has noted about the containers and routes of an app, or of all apps in a group. It is no part
-/// of a definition.
-fn drop_container_state(app_or_group: &mut Value) {
-    if let Some(labels) = app_or_group.get_mut("labels").and_then(Value::as_object_mut) {
-        for name in [KEPT_CONTAINER, ROUTES_TAKEN_AT, REMOVED_BY_RELEASE] {
-            labels.shift_remove(name);
-        }
-    }
-    for key in ["apps", "groups"] {
-        let inner = app_or_group.get_mut(key).and_then(Value::as_array_mut);
-        inner.into_iter().flatten().for_each(drop_container_state);
-    }
 }
 
 /// The error for a change of services that these deployments are still changing. `command` replaces the deployments.
