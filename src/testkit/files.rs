@@ -18,7 +18,7 @@ impl Service {
     /// The content of a file.
     ///
     /// # Errors
-    /// The container has no such file.
+    /// The container has no such file. The engine does not see those in a `tmpfs`.
     pub async fn read_file(&self, path: &str) -> Result<Vec<u8>, ProjectError> {
         let folder = scratch_folder()?;
         let file = folder.path().join("file");
@@ -35,7 +35,7 @@ impl Service {
     /// Creates or replaces a file. It belongs to the user of the container, and all users can read it.
     ///
     /// # Errors
-    /// The folder of the file does not exist, or is read-only.
+    /// The folder of the file does not exist, is read-only, or is in a `tmpfs`.
     pub async fn write_file(&self, path: &str, content: impl AsRef<[u8]>) -> Result<(), ProjectError> {
         let folder = scratch_folder()?;
         let file = folder.path().join("file");

@@ -251,6 +251,28 @@ fn a_fault_applies_to_a_restarted_service_when_the_restart_returns() -> Result<(
     Ok(())
 }
 
+#[test]
+fn a_copy_that_would_miss_a_tmpfs_is_refused() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let mounts =
+        json!({ "tmpfs": "/scratch", "volumes": ["/scratch/kept", { "type": "tmpfs", "target": "/long" }] });
+    folder.save(&json!({ "services": { "web": folder.service("exec sleep 1000", mounts) } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    let web = shop.service("web")?;
+    for path in ["/scratch/file", "/long/file", "/dev/shm/file", "/scratch/kept/file", "/scratchy"] {
+        // Podman reaches all of them.
+        match web.write_file(path, "text") {
+            Ok(()) => assert_eq!(web.exec(Command::new(["cat", path]))?.stdout, "text", "{path}"),
+            Err(error) => assert!(
+                error.to_string().contains("is a tmpfs") && !path.contains("kept") && path != "/scratchy",
+                "{error}"
+            ),
+        }
+    }
+    Ok(())
+}
+
 /// Removes the tags of a repository.
 struct BuiltImages(String);
 

@@ -1,9 +1,11 @@
 //! The container of a running task, as `mesita exec`, `cp` and `top` use it: through the engine, without the agent.
 
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{
     AttachContainerOptionsBuilder, ContainerArchiveInfoOptionsBuilder, DownloadFromContainerOptionsBuilder,
     TopOptionsBuilder, UploadToContainerOptionsBuilder,
@@ -22,7 +24,7 @@ use super::container_plan::name_of;
 use super::main_process::{self, AttachRequest};
 use super::{claims, labels};
 use crate::engine::{
-    Engine, EngineError, ReadContainers as _, explain, if_present, is_absent, whole_archive,
+    Engine, EngineError, ReadContainers as _, explain, if_present, is_absent, is_podman, whole_archive,
 };
 
 /// How long the engine may take to copy the files of one `mesita cp`.
@@ -59,6 +61,19 @@ impl TaskContainer {
     /// The engine refuses.
     pub async fn attach(&self, request: AttachRequest<'_>) -> Result<Session, EngineError> {
         Box::pin(main_process::attach(&self.commands, request)).await
+    }
+
+    /// Refuses a path in a tmpfs. Docker would copy into, or from, the folder that the mount hides, and report a success.
+    async fn refuse_tmpfs(&self, path: &str) -> Result<(), ContainerError> {
+        let found = self.commands.client.read_container(&self.commands.name).await;
+        let found = found.map_err(|error| ContainerError::Engine(explain(&error)))?;
+        let Some(mount) = tmpfs_of(&found, path) else { return Ok(()) };
+        if is_podman().await.map_err(|error| ContainerError::Engine(error.to_string()))? {
+            return Ok(());
+        }
+        Err(ContainerError::Engine(format!(
+            "{mount} is a tmpfs, which the engine's copies do not reach; run `cat` or `tar` in the container instead"
+        )))
     }
 
     /// Finds a container that outlives its tasks. Its labels name only the first one, so its process identifies a later one.
@@ -143,6 +158,7 @@ impl RunningTask for TaskContainer {
     }
 
     async fn read_files(&self, path: &str) -> Result<Archive, ContainerError> {
+        self.refuse_tmpfs(path).await?;
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         let client = self.commands.client.clone().with_timeout(COPY_TIMEOUT);
         let chunks = client.download_from_container(&self.commands.name, Some(options));
@@ -150,6 +166,7 @@ impl RunningTask for TaskContainer {
     }
 
     async fn write_files(&self, directory: &str, archive: Archive) -> Result<(), ContainerError> {
+        self.refuse_tmpfs(directory).await?;
         let mut options =
             UploadToContainerOptionsBuilder::new().path(directory).no_overwrite_dir_non_dir("true").build();
         options.copy_uidgid = self.gives_files_to_user.then(|| "true".to_owned());
@@ -168,6 +185,20 @@ impl RunningTask for TaskContainer {
         }
         written.map_err(|error| ContainerError::Engine(explain(&error)))
     }
+}
+
+/// The innermost mount that contains a path, if that is a tmpfs.
+fn tmpfs_of<'a>(container: &'a ContainerInspectResponse, path: &str) -> Option<&'a str> {
+    let by_flag = container.host_config.iter().flat_map(|host| &host.tmpfs).flat_map(|mounts| mounts.keys());
+    let mut mounts = Vec::from_iter(by_flag.map(String::as_str).chain(["/dev"]).map(|target| (target, true)));
+    for mount in container.mounts.iter().flatten() {
+        let is_tmpfs = mount.typ.as_deref() == Some("tmpfs");
+        mounts.extend(mount.destination.as_deref().map(|target| (target, is_tmpfs)));
+    }
+    let path = Path::new("/").join(path);
+    mounts.retain(|(target, _)| path.starts_with(target));
+    let (target, is_tmpfs) = mounts.into_iter().max_by_key(|(target, _)| target.len())?;
+    is_tmpfs.then_some(target)
 }
 
 /// A row of `ps`, in the columns of [`PROCESS_COLUMNS`].
