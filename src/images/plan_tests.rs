@@ -117,6 +117,16 @@ fn the_image_of_a_context_is_built_first_even_if_its_service_is_disabled() {
 }
 
 #[test]
+fn a_dependency_is_built_first_only_if_its_image_is_the_base() {
+    let compose = "services:
+  a: { build: { dockerfile_inline: 'from --platform=linux/amd64 shop-z AS one' }, depends_on: [z] }
+  b: { build: { dockerfile_inline: 'FROM scratch' }, depends_on: [z] }
+  z: { build: ./z }";
+    let expected = ["build shop-b for b", "build shop-z for z", "build shop-a for a"];
+    assert_eq!(planned(compose, true).expect("valid"), expected);
+}
+
+#[test]
 fn a_build_keeps_the_labels_of_its_image_unless_another_project_has_built_that() {
     let request = Request { current_directory: "/shop".into(), ..Request::default() };
     let compose = "services: { web: { build: { context: ., labels: [own=1] } }, worker: { build: { context: ., labels: [own=1] } } }";

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use mesita_api::docker::with_tag;
 use mesita_api::kept_container::{COMPOSE_VERSION, compose_labels};
 use mesita_compose::apps::image_name;
-use mesita_compose::reader::model::{BaseService, Build, PullPolicy, Service};
+use mesita_compose::reader::model::{BaseService, Build, BuildContext, Dockerfile, PullPolicy, Service};
 
 use super::error::PrepareError;
 use super::options::{BuildPurpose, BuilderChoice, ImageOptions};
@@ -64,8 +65,11 @@ pub(super) fn targets(
             build: build.clone(),
         };
         let mut own = Target { pull_policy: service.pull_policy, ..target(project, name, own, options) };
-        if options.builder == BuilderChoice::Classic {
-            own.after = service.depends_on.keys().cloned().collect();
+        own.after = service.depends_on.keys().cloned().collect();
+        if options.builder != BuilderChoice::Classic && !own.after.is_empty() {
+            let bases = base_images(build);
+            let image_of = |name: &str| Some(image_name(project, name, services.get(name)?.image.as_deref()));
+            own.after.retain(|other| image_of(other).is_some_and(|image| bases.contains(&with_tag(&image))));
         }
         targets.insert(name.clone(), own);
         for (name, base) in build.base_services.iter().filter(|(name, _)| !services.contains_key(*name)) {
@@ -103,6 +107,24 @@ fn target(project: &str, name: &str, service: BaseService, options: &ImageOption
         pull_policy: PullPolicy::Missing,
         after: BTreeSet::new(),
     }
+}
+
+/// The names after `FROM` in the Dockerfile of a build, each with its tag.
+fn base_images(build: &Build) -> BTreeSet<String> {
+    let text = match (&build.context, &build.dockerfile) {
+        (_, Dockerfile::Inline(text)) => text.clone(),
+        // The build reports a Dockerfile that cannot be read.
+        (BuildContext::Folder(context), Dockerfile::Path(path)) => {
+            std::fs::read_to_string(context.join(path)).unwrap_or_default()
+        }
+        (BuildContext::Remote(_), Dockerfile::Path(_)) => String::new(),
+    };
+    let base_of = |line: &str| {
+        let mut words = line.split_whitespace().filter(|word| !word.starts_with("--"));
+        words.next().filter(|instruction| instruction.eq_ignore_ascii_case("FROM"))?;
+        words.next().map(with_tag)
+    };
+    text.lines().filter_map(base_of).collect()
 }
 
 fn check_platform(name: &str, service: &Service, build: &Build) -> Result<(), PrepareError> {
