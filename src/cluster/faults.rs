@@ -93,7 +93,8 @@ impl Cluster {
     pub async fn kill(&self, part: impl Into<Part>) -> Result<(), ClusterError> {
         let part = part.into();
         let has_processes = matches!(part, Part::Agent(_)) && self.fault_injector.fakes().is_empty();
-        let processes = if has_processes { self.process_tasks().await } else { Vec::new() };
+        let mut processes = if has_processes { self.running_tasks().await } else { Vec::new() };
+        processes.retain(|task| !task.container.as_ref().is_some_and(has_image));
         let agents_before = self.running_agents().await?;
         if self.fault_injector.has(part) {
             self.note(format!("the {part} is killed"));
@@ -101,14 +102,23 @@ impl Cluster {
         if !self.ask(move |node| Box::pin(node.kill(part))).await? {
             return Err(not_running(part));
         }
-        let killed = &agents_before - &self.running_agents().await?;
-        let ended = processes.into_iter().filter(|task| killed.contains(&task.agent_id.value));
+        self.note_ended(processes, &agents_before).await
+    }
+
+    /// Notes that those of these tasks have ended whose agent ran before, and does not run now.
+    pub(super) async fn note_ended(
+        &self,
+        tasks: Vec<v1::Task>,
+        agents_before: &BTreeSet<String>,
+    ) -> Result<(), ClusterError> {
+        let gone = agents_before - &self.running_agents().await?;
+        let ended = tasks.into_iter().filter(|task| gone.contains(&task.agent_id.value));
         self.ended_tasks.ids().extend(ended.map(|task| task.task_id.value));
         Ok(())
     }
 
     /// The ids of the agents that run.
-    async fn running_agents(&self) -> Result<BTreeSet<String>, ClusterError> {
+    pub(super) async fn running_agents(&self) -> Result<BTreeSet<String>, ClusterError> {
         self.ask(|node| {
             let ids = node.agents().filter_map(|agent| agent.agent_id()).map(|id| id.as_str().to_owned());
             Box::pin(std::future::ready(ids.collect()))
@@ -116,21 +126,15 @@ impl Cluster {
         .await
     }
 
-    /// The running tasks without a container. Empty if no master answers.
-    async fn process_tasks(&self) -> Vec<v1::Task> {
+    /// The tasks that the leader counts as running. Empty if no master answers.
+    pub(super) async fn running_tasks(&self) -> Vec<v1::Task> {
         let call = master::Call { r#type: Some(master::call::Type::GetTasks.into()), ..Default::default() };
         let Ok(Ok(Some(answer))) = tokio::time::timeout(LIST_TIMEOUT, self.operator().call(call, None)).await
         else {
             return Vec::new();
         };
-        let has_image = |container: &v1::ContainerInfo| {
-            container.r#type() == container_info::Type::Docker
-                || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
-        };
         let mut tasks = answer.get_tasks.unwrap_or_default().tasks;
-        tasks.retain(|task| {
-            task.state() == v1::TaskState::TaskRunning && !task.container.as_ref().is_some_and(has_image)
-        });
+        tasks.retain(|task| task.state() == v1::TaskState::TaskRunning);
         tasks
     }
 
@@ -335,6 +339,11 @@ impl Cluster {
     fn note(&self, what: String) {
         self.fault_injector.journal().record(What::Fault(what));
     }
+}
+
+fn has_image(container: &v1::ContainerInfo) -> bool {
+    container.r#type() == container_info::Type::Docker
+        || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
 }
 
 fn not_running(part: Part) -> ClusterError {

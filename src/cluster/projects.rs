@@ -14,7 +14,7 @@ use tokio::sync::mpsc::WeakSender;
 use tokio::time::Instant;
 
 use super::handle::{NodeRequest, ask_node};
-use super::{Cluster, Executor};
+use super::{Cluster, ClusterError, Executor};
 
 /// How long a request of a project waits for a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,7 +48,12 @@ impl Cluster {
     /// # Errors
     /// The cluster has no such agent.
     pub async fn lose_agent(&self, number: usize) -> Result<Outage, ProjectError> {
-        mesita_testkit::lose_agent(&self.target()?, number).await
+        let has_ended = |error: ClusterError| ProjectError::Invalid(error.to_string());
+        let tasks = self.running_tasks().await;
+        let agents_before = self.running_agents().await.map_err(has_ended)?;
+        let outage = mesita_testkit::lose_agent(&self.target()?, number).await?;
+        self.note_ended(tasks, &agents_before).await.map_err(has_ended)?;
+        Ok(outage)
     }
 
     fn target(&self) -> Result<Target, ProjectError> {

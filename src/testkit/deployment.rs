@@ -28,8 +28,8 @@ pub(super) struct Deployment {
     /// The limit for operations that have none of their own.
     pub(super) timeout: Duration,
     pub(super) forwarder: Forwarder,
-    /// The tasks to which the test has sent a signal.
-    pub(super) signalled: Mutex<BTreeSet<String>>,
+    /// The tasks to which the test has sent a signal, each with whether one of these signals asks a program to end.
+    pub(super) signalled: Mutex<BTreeMap<String, bool>>,
     pub(super) is_removed: AtomicBool,
 }
 
@@ -48,7 +48,7 @@ impl Deployment {
         *self.definitions.lock().unwrap_or_else(PoisonError::into_inner) = definitions;
     }
 
-    pub(super) fn signalled(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    pub(super) fn signalled(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
         self.signalled.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -102,7 +102,8 @@ impl Deployment {
             for service in status.services.values_mut() {
                 service.tasks.retain(|task| !revived.contains(&task.task_id));
             }
-            let step = health::next_step(&status, &checked, &self.signalled());
+            let signalled = health::ended_by_signals(&status, &self.signalled());
+            let step = health::next_step(&status, &checked, &signalled);
             match step {
                 HealthStep::Done => {
                     *waiting = self.stale_services(&status).await?;
@@ -121,9 +122,7 @@ impl Deployment {
                 HealthStep::Revive(services) => {
                     let tasks = services.iter().flat_map(|name| &status.services[name].tasks);
                     let has_survivors = tasks.clone().any(health::is_running);
-                    let ended: Vec<_> = tasks
-                        .filter(|task| task.exit_code.is_some() && self.signalled().contains(&task.task_id))
-                        .collect();
+                    let ended: Vec<_> = tasks.filter(|task| signalled.contains(&task.task_id)).collect();
                     revived.extend(ended.iter().map(|task| task.task_id.clone()));
                     let mut chosen = selection(services, Goal::Started);
                     // A service that is down as a whole waits for its dependencies again.

@@ -1,6 +1,6 @@
 //! Decides from the state of a project whether a wait for its health is over. Uses no cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::projects::{ProjectStatus, ServiceStatus, TaskStatus};
 
@@ -17,7 +17,27 @@ pub(super) enum HealthStep {
     Fail(String),
 }
 
-/// `checked` has the services with a health check, and `signalled` the tasks to which the test has sent a signal.
+/// The signals that programs handle and survive, by name and by number.
+const SURVIVED_SIGNALS: [&str; 12] =
+    ["HUP", "1", "USR1", "10", "USR2", "12", "CONT", "18", "STOP", "19", "WINCH", "28"];
+
+/// Whether a signal asks a program to end.
+pub(super) fn asks_to_end(signal: &str) -> bool {
+    !SURVIVED_SIGNALS.contains(&signal.to_uppercase().trim_start_matches("SIG"))
+}
+
+/// The tasks that the signals of the test have ended. `sent` says for each task whether one of them [`asks_to_end`]. After any
+/// other signal, an error code is a crash of the program itself.
+pub(super) fn ended_by_signals(status: &ProjectStatus, sent: &BTreeMap<String, bool>) -> BTreeSet<String> {
+    let is_ended = |task: &&TaskStatus| match (sent.get(&task.task_id), task.exit_code) {
+        (Some(was_asked), Some(code)) => *was_asked || !(1..=128).contains(&code),
+        _ => false,
+    };
+    let tasks = status.services.values().flat_map(|service| &service.tasks);
+    tasks.filter(is_ended).map(|task| task.task_id.clone()).collect()
+}
+
+/// `checked` has the services with a health check, and `signalled` the result of [`ended_by_signals`].
 pub(super) fn next_step(
     status: &ProjectStatus,
     checked: &BTreeSet<String>,
@@ -92,5 +112,18 @@ mod tests {
         assert_eq!(step("TASK_FAILED", None, Some(137), &["t"]), revives);
         assert_eq!(step("TASK_FINISHED", None, Some(0), &["t"]), revives);
         assert!(matches!(step("TASK_FAILED", None, Some(1), &[]), HealthStep::Fail(_)));
+    }
+
+    #[test]
+    fn a_reload_does_not_excuse_a_later_crash() {
+        let is_excused = |signal: &str, code| {
+            let task = TaskStatus { task_id: "t".to_owned(), exit_code: code, ..TaskStatus::default() };
+            let services =
+                [("db".to_owned(), ServiceStatus { tasks: vec![task], ..ServiceStatus::default() })].into();
+            let sent = [("t".to_owned(), asks_to_end(signal))].into();
+            !ended_by_signals(&ProjectStatus { services, ..ProjectStatus::default() }, &sent).is_empty()
+        };
+        assert!(!is_excused("sighup", Some(3)) && !is_excused("KILL", None));
+        assert!(is_excused("HUP", Some(129)) && is_excused("TERM", Some(3)));
     }
 }

@@ -21,7 +21,8 @@ pub struct LogMark {
 }
 
 impl Service {
-    /// What the service has written to stdout and stderr, also before its restarts.
+    /// What the service has written to stdout and stderr, also before its restarts. A new container, as on another agent, begins a
+    /// new log.
     ///
     /// # Errors
     /// The service has no container, or the engine keeps no log of it.

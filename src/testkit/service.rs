@@ -195,7 +195,7 @@ impl Service {
     }
 
     /// Sends a signal such as `HUP` or `SIGTERM` to the main process, and does not wait for its effect. If the process ends,
-    /// the same holds as after [`Service::kill`].
+    /// the same holds as after [`Service::kill`]. An error code after a signal such as `HUP` counts as a failure of the service.
     ///
     /// # Errors
     /// The service does not run, or there is no such signal.
@@ -331,7 +331,10 @@ impl Service {
             self.tasks().await?.into_iter().filter(is_meant).map(|task| task.task_id).collect();
         try_join_all(containers.iter().map(|one| engine.change(&one.id, ContainerChange::Signal(signal))))
             .await?;
-        self.deployment.signalled().extend(tasks.clone());
+        for task in &tasks {
+            *self.deployment.signalled().entry(task.clone()).or_default() |=
+                super::health::asks_to_end(signal);
+        }
         Ok(tasks)
     }
 

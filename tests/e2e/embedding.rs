@@ -124,6 +124,18 @@ fn a_wait_after_the_exit_of_a_task_is_for_its_successor() {
 }
 
 #[test]
+fn a_wait_after_the_loss_of_an_agent_is_for_the_successors_of_its_tasks() {
+    let cluster = Cluster::builder().testing().start_blocking().expect("a cluster");
+    cluster.deploy(json!({ "id": "/web", "cmd": "x", "cpus": 0.1, "mem": 32 })).expect("taken");
+    cluster.wait_healthy("/web", DEADLINE).expect("healthy");
+    let outage = cluster.lose_agent(0).expect("it runs");
+    cluster.wait_healthy("/web", std::time::Duration::from_millis(100)).expect_err("no agent runs it");
+    outage.heal().expect("it starts");
+    cluster.wait_healthy("/web", DEADLINE).expect("healthy");
+    assert_eq!(cluster.tasks().len(), 1);
+}
+
+#[test]
 fn a_wait_after_the_crash_of_an_agent_is_for_new_processes() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     for has_program in [true, false] {
