@@ -124,11 +124,17 @@ pub(super) fn has_reached(view: &dyn ReleasesView, id: &str, goal: Goal, now: No
     let is_gone = |status: &InstanceView<'_>| status.removal_proposed || status.is_inactive;
     let has_others = view.statuses(id).filter(|status| !is_gone(status)).count() > current.len();
     let count = |is_there: fn(&InstanceView<'_>) -> bool| current.iter().filter(|one| is_there(one)).count();
+    // A crash counts until a successor has started.
+    let awaits_restart = view.last_end(id, now.mono).is_some_and(|(time, has_run)| {
+        let is_successor =
+            |one: &InstanceView<'_>| one.instance.incarnation > 1 && one.instance.staged_ns >= time.nanos();
+        has_run && !current.iter().any(|one| is_successor(one) && one.started.is_some())
+    });
     let reached = match goal {
         _ if is_create_only(app) => count(|status| status.instance.end.is_some()),
         // A container that has crashed and waits for its restart has started, too.
         Goal::Created | Goal::Started
-            if view.last_end(id, now.mono).is_some_and(|(_, has_run)| has_run)
+            if awaits_restart
                 && count(|status| status.instance.incarnation == 1 || status.started.is_some())
                     < app.instances() =>
         {

@@ -84,10 +84,12 @@ pub(super) struct PlacementCounts {
     /// All offers come from one host, so the number of instances there does not matter. Otherwise, each new instance
     /// would change the rank of every offer, which takes long with thousands of simulated agents.
     is_one_host: bool,
+    /// Among the agents of one host, the one that has the container of a crashed task, with its files and its log.
+    home_agent: Option<String>,
 }
 
 /// Sort key of an offer: the framework tries the lowest one first. The last member is the offer's position.
-type Rank = (usize, usize, usize, Reverse<i64>, usize);
+type Rank = (usize, usize, usize, bool, Reverse<i64>, usize);
 
 impl PlacementCounts {
     pub(super) fn add(&mut self, host: &str, agent_id: &str, count: usize) {
@@ -102,12 +104,13 @@ impl PlacementCounts {
     }
 
     /// Prefers the group and then the machine with the fewest instances of the app, so that few are lost with either.
-    /// Among equal machines, the one with the most free CPUs comes first.
+    /// Among equal machines, the home agent comes first, and then the one with the most free CPUs.
     fn rank(&self, open_offers: &[OpenOffer], at: usize) -> Rank {
         let OpenOffer { offer, free_milli_cpus, .. } = &open_offers[at];
         let (on_host, on_agent) = self.at(&offer.hostname, &offer.agent_id.value);
         let on_host = if self.is_one_host { 0 } else { on_host };
-        (self.groups.at(offer), on_host, on_agent, Reverse(*free_milli_cpus), at)
+        let is_away = self.home_agent.as_ref() != Some(&offer.agent_id.value);
+        (self.groups.at(offer), on_host, on_agent, is_away, Reverse(*free_milli_cpus), at)
     }
 }
 
@@ -179,12 +182,15 @@ impl Services {
         counts.groups = GroupCounts::new(&placement.target.app);
         placement.others.iter().for_each(|instance| counts.groups.add(instance));
         counts.is_one_host = are_of_one_host(open_offers);
+        if counts.is_one_host && placement.target.app.kept.is_some() {
+            counts.home_agent = self.last_ended_task(id, now.mono).map(|(_, agent_id)| agent_id.to_owned());
+        }
         let in_role = (0..open_offers.len()).filter(|at| open_offers[*at].role == placement.target.app.role);
         let mut order: BTreeSet<Rank> = in_role.map(|at| counts.rank(open_offers, at)).collect();
         while missing > 0
             && let Some(first) = order.pop_first()
         {
-            let at = first.4;
+            let at = first.5;
             let rank = counts.rank(open_offers, at);
             if rank != first {
                 // Another offer of this machine or group got an instance meanwhile.

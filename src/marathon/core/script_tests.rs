@@ -31,6 +31,7 @@ pub(super) struct Script {
     pub(super) effects: Vec<Effect>,
     /// The agents that answer no ping.
     pub(super) silent_agents: Vec<String>,
+    pub(super) answers_last_ping_first: bool,
     offers: u32,
 }
 
@@ -74,6 +75,7 @@ impl Script {
             proposed: Vec::new(),
             effects: Vec::new(),
             silent_agents: Vec::new(),
+            answers_last_ping_first: false,
             offers: 0,
         }
     }
@@ -122,8 +124,10 @@ impl Script {
             }
         }
         self.effects.retain(|effect| !matches!(effect, Effect::Propose { .. }));
-        // The last ping gets its answer first, because the core must not rely on their order.
-        let ping = self.effects.iter().rposition(|effect| matches!(effect, Effect::PingAgent { .. }));
+        let is_ping = |effect: &Effect| matches!(effect, Effect::PingAgent { .. });
+        let mut effects = self.effects.iter();
+        let ping =
+            if self.answers_last_ping_first { effects.rposition(is_ping) } else { effects.position(is_ping) };
         if let Some(Effect::PingAgent { app_id, agent_id }) = ping.map(|at| self.effects.remove(at)) {
             let has_answered = !self.silent_agents.contains(&agent_id);
             self.handle(Input::AgentPinged { app_id, agent_id, has_answered });

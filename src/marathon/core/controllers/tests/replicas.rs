@@ -251,8 +251,21 @@ fn a_drain_of_a_node_with_two_replicas_stops_the_primary_last() {
     disks.nodes.tell(2, true, false);
     disks.run(5);
     assert_eq!(disks.nodes.places(), "aab");
+    disks.nodes.script.answers_last_ping_first = true;
     disks.nodes.drain("a");
     assert_eq!(disks.nodes.end_killed(), ["/db-2 on a"]);
+}
+
+#[test]
+fn an_update_takes_the_primary_last_whichever_ping_is_answered_first() {
+    let mut nodes = healthy(&replicas(3)).nodes;
+    nodes.script.answers_last_ping_first = true;
+    nodes.script.put(&replicas(3));
+    for (slot, host) in [(3, 'b'), (2, 'c'), (1, 'a')] {
+        assert_eq!(nodes.end_killed(), [format!("/db-{slot} on {host}")]);
+        nodes.start_all();
+        nodes.tell(slot, true, false);
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mesita_api::docker::{RESTARTED_BY_ENGINE, STOPPED_BY_USER};
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::{
-    Apply, ProjectChange, Pruned, Removal, Selection, ServiceAction, ServiceDefinition, Verdict,
+    Apply, Goal, ProjectChange, Pruned, Removal, Selection, ServiceAction, ServiceDefinition, Verdict,
 };
 use mesita_api::v1::{self, TaskState};
 use mesita_controllers::project_status;
@@ -231,4 +231,45 @@ fn a_crashed_service_names_its_missing_restart_policy_and_a_migration_does_not()
         let reasons = script.core.reasons(id, script.now.mono).join("; ");
         assert_eq!(reasons.contains("add `restart: unless-stopped`"), is_named, "{id}: {reasons}");
     }
+}
+
+#[test]
+fn an_earlier_crash_does_not_stand_for_the_start_of_a_new_replica() {
+    let mut script = Script::with_project(&[endless("web", 1)]);
+    script.exit(&script.task_of("shop-web-1"), 137);
+    script.commit();
+    script.run_for(seconds(5));
+    script.start_all();
+    let scaled = Apply { services: vec![endless("web", 2)], goal: Goal::Started, ..Apply::default() };
+    let release = script.release(&ProjectChange::Apply(scaled)).release;
+    script.run_for(seconds(5));
+    script.commit();
+    assert_eq!(script.verdict(release), None);
+    script.start_all();
+    assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
+}
+
+#[test]
+fn a_crashed_container_returns_to_its_agent_on_a_machine_with_several() {
+    let mut script = Script::new();
+    script.release(&apply(&[endless("web", 1)]));
+    script.subscribe();
+    let launch = |script: &mut Script, agents: &[(&str, &str)]| {
+        let offer = |&(agent, cpus): &(&str, &str)| {
+            let agent_id = v1::AgentId { value: agent.to_owned() };
+            v1::Offer { agent_id, ..script.make_offer("laptop", &format!("cpus:{cpus};mem:1024"), &[]) }
+        };
+        let offers = agents.iter().map(offer).collect();
+        script.send_offers(offers);
+        script.commit();
+        let task = script.take_launches().remove(0);
+        script.update(&task, TaskState::TaskRunning);
+        script.commit();
+        script.instance(&task).expect("an instance").agent_id.clone()
+    };
+    assert_eq!(launch(&mut script, &[("small", "1")]), "small");
+    script.exit(&script.task_of("shop-web-1"), 137);
+    script.commit();
+    script.run_for(seconds(5));
+    assert_eq!(launch(&mut script, &[("large", "8"), ("small", "1")]), "small");
 }
