@@ -175,14 +175,16 @@ impl Services {
         }
         let returning = self.return_to_volumes(&target, open_offers, &mut shared.port_users, missing, now);
         missing = missing.saturating_sub(u32::try_from(returning.instances.len()).unwrap_or(u32::MAX));
-        let mut counts = self.placement_counts(id, target.replace_before_ns);
+        let is_one_host = are_of_one_host(open_offers);
+        let returns_to_container = is_one_host && target.app.kept.is_some();
+        let mut counts = self.placement_counts(id, target.replace_before_ns, returns_to_container);
         returning.instances.iter().for_each(|one| counts.add(&one.host, &one.agent_id, 1));
         let mut placement = self.placement(target);
         placement.others.extend(returning.instances);
         counts.groups = GroupCounts::new(&placement.target.app);
         placement.others.iter().for_each(|instance| counts.groups.add(instance));
-        counts.is_one_host = are_of_one_host(open_offers);
-        if counts.is_one_host && placement.target.app.kept.is_some() {
+        counts.is_one_host = is_one_host;
+        if returns_to_container {
             counts.home_agent = self.last_ended_task(id, now.mono).map(|(_, agent_id)| agent_id.to_owned());
         }
         let in_role = (0..open_offers.len()).filter(|at| open_offers[*at].role == placement.target.app.role);
@@ -316,10 +318,11 @@ impl Services {
     }
 
     /// Counts where the instances of an app run or will start, without those that end or will be replaced. Recent
-    /// failures count as instances: otherwise a machine on which every task fails would always look free.
-    fn placement_counts(&self, id: &str, config_ns: i64) -> PlacementCounts {
+    /// failures count as instances: otherwise a machine on which every task fails would always look free. Among the
+    /// agents of one machine, a compose service `ignores_failures`, because another agent would replace its container.
+    fn placement_counts(&self, id: &str, config_ns: i64, ignores_failures: bool) -> PlacementCounts {
         let mut counts = PlacementCounts::default();
-        let delay = self.apps.get(id).and_then(|app| app.delay.as_ref());
+        let delay = self.apps.get(id).and_then(|app| app.delay.as_ref()).filter(|_| !ignores_failures);
         for (host, agent_id, failures) in delay.into_iter().flat_map(Delay::failures_by_agent) {
             counts.add(host, agent_id, failures);
         }
