@@ -25,7 +25,7 @@ struct ReplacedSecret {
 
 /// What a failed release needs besides the earlier values.
 #[derive(Debug, PartialEq, Eq)]
-enum Repair {
+enum RollbackRepair {
     /// The cluster has returned to this release.
     ValuesOnly(u64),
     /// The cluster had no definition to undo, or its rollback has failed with the new values.
@@ -81,8 +81,8 @@ impl ReplacedSecrets {
             store(services, &secret.name, secret.earlier.bytes()).await?;
         }
         match repair {
-            Repair::ValuesOnly(number) => Ok(Some(number)),
-            Repair::RollBackTo(number) => {
+            RollbackRepair::ValuesOnly(number) => Ok(Some(number)),
+            RollbackRepair::RollBackTo(number) => {
                 let receipt =
                     client.change(&ProjectChange::Rollback(Rollback { release: Some(number) })).await?;
                 wait::rolled_back(services, &release.project, &receipt, reporter).await?;
@@ -94,7 +94,7 @@ impl ReplacedSecrets {
 
 /// What the release with this number needs. `None` unless it has failed, and no user has deployed since. Also `None` if the
 /// cluster has left new definitions in place, because those may need the new values.
-fn needed_repair(releases: &[Release], number: u64) -> Option<Repair> {
+fn needed_repair(releases: &[Release], number: u64) -> Option<RollbackRepair> {
     let failed = releases.iter().find(|release| release.number == number)?;
     let is_later_deployment = |other: &Release| {
         other.number > number && other.is_deployment && Some(other.number) != failed.rolled_back_by
@@ -106,11 +106,11 @@ fn needed_repair(releases: &[Release], number: u64) -> Option<Repair> {
     let good = releases.iter().filter(|release| release.number < number).rfind(is_good)?.number;
     let Some(rollback) = failed.rolled_back_by else {
         let has_only_new_values = !releases.iter().any(|other| other.number > good && other.is_deployment);
-        return has_only_new_values.then_some(Repair::RollBackTo(good));
+        return has_only_new_values.then_some(RollbackRepair::RollBackTo(good));
     };
     match releases.iter().find(|release| release.number == rollback)?.verdict {
-        Some(Verdict::Succeeded) => Some(Repair::ValuesOnly(good)),
-        Some(Verdict::Failed(_)) => Some(Repair::RollBackTo(good)),
+        Some(Verdict::Succeeded) => Some(RollbackRepair::ValuesOnly(good)),
+        Some(Verdict::Failed(_)) => Some(RollbackRepair::RollBackTo(good)),
         Some(Verdict::Superseded) | None => None,
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     /// Releases from 1 on, each with its outcome and whether it has changed definitions. `rollback` follows release 2.
-    fn repair_of_second(outcomes: &[(&str, bool)], rollback: Option<u64>) -> Option<Repair> {
+    fn repair_of_second(outcomes: &[(&str, bool)], rollback: Option<u64>) -> Option<RollbackRepair> {
         let release = |(&(outcome, is_deployment), number): (&(&str, bool), u64)| {
             let verdict = json!({ "outcome": outcome, "service": "web", "cause": "crashLoop", "message": "", "isDependency": false });
             Release {
@@ -143,9 +143,9 @@ mod tests {
 
     #[test]
     fn the_command_rolls_back_where_the_cluster_could_not() {
-        assert_eq!(repair_of_second(&[GOOD, BAD, GOOD], Some(3)), Some(Repair::ValuesOnly(1)));
-        assert_eq!(repair_of_second(&[GOOD, BAD, BAD], Some(3)), Some(Repair::RollBackTo(1)));
-        assert_eq!(repair_of_second(&[GOOD, BAD_SECRET], None), Some(Repair::RollBackTo(1)));
+        assert_eq!(repair_of_second(&[GOOD, BAD, GOOD], Some(3)), Some(RollbackRepair::ValuesOnly(1)));
+        assert_eq!(repair_of_second(&[GOOD, BAD, BAD], Some(3)), Some(RollbackRepair::RollBackTo(1)));
+        assert_eq!(repair_of_second(&[GOOD, BAD_SECRET], None), Some(RollbackRepair::RollBackTo(1)));
     }
 
     #[test]

@@ -63,7 +63,7 @@ impl Service {
             .map_err(|error| ProjectError::Request(format!("cannot write {destination} in {self}: {error}")))
     }
 
-    /// Copies a file or a folder of the container to this machine, by the rules of `docker cp`.
+    /// Copies a file or a folder of the container to this machine, by the rules of `docker cp`, which does not see into a `tmpfs`.
     ///
     /// # Errors
     /// The source does not exist, or the destination cannot be written.

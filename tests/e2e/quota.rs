@@ -52,7 +52,10 @@ fn a_deployed_file_without_a_role_gets_the_one_that_its_group_enforces() {
             json!([{ "protocol": "COMMAND", "command": check, "intervalSeconds": 2, "timeoutSeconds": 1 }]);
         json!({ "id": id, "cmd": "sleep 1000", "cpus": 0.01, "mem": 32, "healthChecks": checks })
     };
-    let apps = json!([app("/team/inner/web", "TRUE"), app("/other/web", "FALSE")]);
+    let exec = json!({ "command": { "shell": "sleep 1000" } });
+    let container = json!({ "name": "main", "resources": { "cpus": 0.01, "mem": 8 }, "exec": exec });
+    let pod = json!({ "id": "/team/pod", "containers": [container] });
+    let apps = json!([app("/team/inner/web", "TRUE"), app("/other/web", "FALSE"), pod]);
     std::fs::write(folder.path().join("apps.json"), apps.to_string()).expect("written");
     let says = |arguments: &[&str]| {
         let output =
@@ -63,7 +66,7 @@ fn a_deployed_file_without_a_role_gets_the_one_that_its_group_enforces() {
     says(&["deploy", "apps.json"]);
     let role = |id: &str| dev.send("GET", &format!("/v2/apps{id}"), &json!({})).1["app"]["role"].take();
     assert_eq!([role("/team/inner/web"), role("/other/web")], ["team", "*"]);
-    assert!(says(&["plan", "apps.json"]).contains("2 unchanged"));
+    assert!(says(&["plan", "apps.json"]).contains("3 unchanged"));
 }
 
 #[test]

@@ -196,7 +196,9 @@ fn own_failure(
     let is_own_fault = |state: &str| {
         [TaskState::TaskFailed, TaskState::TaskError].iter().any(|own| own.as_str_name() == state)
     };
-    let has_one_attempt = goal != Goal::Settled && release.order.probation_ms.is_none();
+    // The start of a test has a probation, too, but no user who could mend the cause meanwhile.
+    let is_probation = release.order.probation_ms.is_some() && release.order.goal != Goal::Healthy;
+    let has_one_attempt = goal != Goal::Settled && !is_probation;
     if has_one_attempt
         && let Some(last) = last
         && last.has_run == Some(false)

@@ -63,7 +63,7 @@ impl TaskContainer {
         Box::pin(main_process::attach(&self.commands, request)).await
     }
 
-    /// Refuses a path in a tmpfs. Docker would copy into, or from, the folder that the mount hides, and report a success.
+    /// Refuses a path in a tmpfs. Docker would copy into the folder that the mount hides, and report a success.
     async fn refuse_tmpfs(&self, path: &str) -> Result<(), ContainerError> {
         let found = self.commands.client.read_container(&self.commands.name).await;
         let found = found.map_err(|error| ContainerError::Engine(explain(&error)))?;
@@ -158,7 +158,6 @@ impl RunningTask for TaskContainer {
     }
 
     async fn read_files(&self, path: &str) -> Result<Archive, ContainerError> {
-        self.refuse_tmpfs(path).await?;
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
         let client = self.commands.client.clone().with_timeout(COPY_TIMEOUT);
         let chunks = client.download_from_container(&self.commands.name, Some(options));

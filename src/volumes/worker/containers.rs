@@ -61,7 +61,6 @@ impl Worker {
         let order = order.clone();
         let meter = meter.clone();
         let work = tokio::spawn(async move {
-            let _pausing = worker.0.pauses.read().await;
             let copied = Box::pin(worker.pause_and_copy(&order, &meter)).await;
             let released = worker.release_containers(&order).await;
             with_cleanup(copied, released)
@@ -79,10 +78,12 @@ impl Worker {
             blocking(move || snapshot.lock_for(epoch)?.open(UnknownFiles::Replace)).await?;
         }
         let paused = self.running_users(order).await?;
+        let pausing = self.0.pauses.read().await;
         self.record_containers(order, HeldContainers { paused: paused.clone(), scratch: None }).await?;
         for container in &paused {
             self.0.engine.pause(container).await?;
         }
+        drop(pausing);
         let size = self.for_each_volume(order, meter).await?;
         let mut stayed_paused = self.running_users(order).await? == paused;
         for container in &paused {

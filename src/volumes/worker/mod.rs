@@ -73,7 +73,7 @@ struct Shared {
     /// Unset until the node has joined its cluster.
     cluster: OnceLock<ClusterAccess>,
     jobs: Mutex<Jobs>,
-    /// Each snapshot that pauses containers has a read guard, so that the end of the node can wait for them.
+    /// A snapshot has a read guard while it asks the engine to pause containers, so that the end of the node can wait for that.
     pauses: tokio::sync::RwLock<()>,
     #[cfg(feature = "docker")]
     engine: mesita_docker::containerizer::EngineVolumes,

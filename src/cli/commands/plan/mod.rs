@@ -67,7 +67,7 @@ pub(crate) async fn of_definitions(
 ) -> Result<DeploymentPlan> {
     let project = definitions.project()?;
     let policy = definitions.orphans();
-    let pods = definitions.take_pods();
+    let mut pods = definitions.take_pods();
     let cluster = ComparedCluster::find(&project, global).await?;
     let current = match &cluster {
         Some(cluster) => cluster.definitions(&app_ids(&definitions)).await?,
@@ -78,13 +78,15 @@ pub(crate) async fn of_definitions(
     let rollout = Rollout::of(&definitions);
     let (mut wanted, mut warnings) = wanted(definitions, &current).await?;
     warnings.extend(machines.adapt(&mut wanted, &current).await?);
+    if let Some(cluster) = &cluster {
+        Box::pin(cluster.give_roles_of_groups(wanted.iter_mut().map(|(_, app)| app), &mut pods)).await?;
+    }
     let pods =
         PodPlans::new(machines.adapt_pods(pods).await?, cluster.as_ref().map(|one| &one.client)).await?;
     warnings.extend(pods.warnings());
     let mut restarts = Restarts::default();
     let mut decided = None;
     if let Some(cluster) = &cluster {
-        Box::pin(cluster.give_roles_of_groups(wanted.iter_mut().map(|(_, app)| app))).await?;
         let apps: Vec<&App> = wanted.iter().map(|(_, app)| app).chain(pods.settings()).collect();
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
         let apps = wanted.iter().map(|(_, app)| Workload::from(app.clone())).chain(pods.workloads());
@@ -223,18 +225,29 @@ impl ComparedCluster {
         Ok(found)
     }
 
-    /// Gives the apps without a role the one that their group enforces, as the cluster would.
-    async fn give_roles_of_groups(&self, apps: impl Iterator<Item = &mut App>) -> Result<()> {
-        let mut apps =
-            Vec::from_iter(apps.filter(|app| app.role == "*" && ids::parent(&app.id) != Some("/")));
-        if apps.is_empty() {
+    /// Gives the apps and pods without a role the one that their group enforces, as the cluster would.
+    async fn give_roles_of_groups(
+        &self,
+        apps: impl Iterator<Item = &mut App>,
+        pods: &mut [Workload],
+    ) -> Result<()> {
+        let mut roles = Vec::from_iter(apps.map(|app| (&app.id, &mut app.role)));
+        for workload in pods {
+            if let Workload::Pod(pod) = workload {
+                let pod = &mut **pod;
+                roles.push((&pod.id, &mut pod.role));
+            }
+        }
+        roles.retain(|(id, role)| *role == "*" && ids::parent(id) != Some("/"));
+        if roles.is_empty() {
             return Ok(());
         }
-        for group in
-            ListedGroup::all(&self.client.groups(false).await?).iter().filter(|group| group.enforces_role)
-        {
-            for app in apps.iter_mut().filter(|app| is_in_group(&app.id, &group.path)) {
-                group.path.trim_start_matches('/').clone_into(&mut app.role);
+        let groups = ListedGroup::all(&self.client.groups(false).await?);
+        for (id, role) in roles {
+            if let Some(group) =
+                groups.iter().find(|group| group.enforces_role && is_in_group(id, &group.path))
+            {
+                group.path.trim_start_matches('/').clone_into(role);
             }
         }
         Ok(())

@@ -162,3 +162,19 @@ fn a_time_beyond_all_clocks_keeps_the_release_open() {
     script.start_all();
     assert_eq!(verdict_after(&mut script, release, 10_000), None);
 }
+
+#[test]
+fn the_start_of_a_test_fails_at_the_first_container_that_cannot_start() {
+    let mut script = cluster();
+    let services = vec![restarting("web", "")];
+    let apply = Apply { services, goal: Goal::Healthy, min_run_ms: Some(1_000), ..Apply::default() };
+    let release = script.release(&ProjectChange::Apply(apply)).release;
+    script.launch_all();
+    script.update(&script.tasks_of("/shop/web")[0], TaskState::TaskFailed);
+    script.commit();
+    let verdict = verdict_after(&mut script, release, 100);
+    assert!(
+        matches!(&verdict, Some(Verdict::Failed(failure)) if failure.cause == FailureCause::NotStarted),
+        "{verdict:?}"
+    );
+}
