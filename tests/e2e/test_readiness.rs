@@ -101,9 +101,15 @@ fn a_job_that_fails_fails_the_start() {
 #[test]
 fn a_service_without_a_health_check_that_ends_at_once_fails_the_start() {
     let Some(shop) = ComposeFolder::new() else { return };
+    // A busy machine reports the first end after more than the minimal run time. So `db` holds the start up until then.
+    let check =
+        json!({ "test": "test $$(wc -l < /shared/runs) -gt 1", "interval": "200ms", "retries": 5000 });
     // The sleep is the start of the program.
-    let cache = shop.service("sleep 0.1; echo no such option; exit 3", json!({}));
-    shop.save(&json!({ "services": { "cache": cache } }));
+    let cache = "echo >> /shared/runs; sleep 0.1; echo no such option; exit 3";
+    shop.save(&json!({ "volumes": { "shared": {} }, "services": {
+        "db": shop.service("exec sleep 1000", json!({ "healthcheck": check, "volumes": ["shared:/shared"] })),
+        "cache": shop.service(cache, json!({ "restart": "on-failure", "volumes": ["shared:/shared"] })),
+    } }));
     let plain = shop.run(&["with", "compose.yaml", "--", "echo", "the test has run"]);
     let plain =
         (plain.status.code(), String::from_utf8_lossy(&[plain.stdout, plain.stderr].concat()).into_owned());
