@@ -176,7 +176,8 @@ impl Services {
         let returning = self.return_to_volumes(&target, open_offers, &mut shared.port_users, missing, now);
         missing = missing.saturating_sub(u32::try_from(returning.instances.len()).unwrap_or(u32::MAX));
         let is_one_host = are_of_one_host(open_offers);
-        let returns_to_container = is_one_host && target.app.kept.is_some();
+        // Among nodes, one batch may have the offers of one host by chance.
+        let returns_to_container = is_one_host && !self.nodes.have_names() && target.app.kept.is_some();
         let mut counts = self.placement_counts(id, target.replace_before_ns, returns_to_container);
         returning.instances.iter().for_each(|one| counts.add(&one.host, &one.agent_id, 1));
         let mut placement = self.placement(target);

@@ -11,6 +11,7 @@ use mesita_api::v1::{self, TaskState};
 use mesita_controllers::project_status;
 
 use super::releases::{apply, service};
+use crate::core::departures_tests::agent;
 use crate::core::script_tests::{Script, seconds};
 
 fn endless(name: &str, instances: u32) -> ServiceDefinition {
@@ -249,9 +250,8 @@ fn an_earlier_crash_does_not_stand_for_the_start_of_a_new_replica() {
     assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
 }
 
-#[test]
-fn a_crashed_container_returns_to_its_agent_on_a_machine_with_several() {
-    let mut script = Script::new();
+/// Lets a container crash on the agent `small`. Returns where it starts again when `large` of the same host makes an offer, too.
+fn agent_after_crash(mut script: Script) -> String {
     script.release(&apply(&[endless("web", 1)]));
     script.subscribe();
     let launch = |script: &mut Script, agents: &[(&str, &str)]| {
@@ -271,5 +271,17 @@ fn a_crashed_container_returns_to_its_agent_on_a_machine_with_several() {
     script.exit(&script.task_of("shop-web-1"), 137);
     script.commit();
     script.run_for(seconds(5));
-    assert_eq!(launch(&mut script, &[("large", "8"), ("small", "1")]), "small");
+    launch(&mut script, &[("large", "8"), ("small", "1")])
+}
+
+#[test]
+fn a_crashed_container_returns_to_its_agent_on_a_machine_with_several() {
+    assert_eq!(agent_after_crash(Script::new()), "small");
+}
+
+#[test]
+fn on_nodes_a_crash_counts_against_its_agent_also_if_only_one_host_makes_offers() {
+    let mut script = Script::new();
+    script.core.set_agents([("agent-a".to_owned(), Some(agent("a", "zone:x")))].into_iter());
+    assert_eq!(agent_after_crash(script), "large");
 }
