@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use mesita_api::config::{Executor, NodeConfig};
 use mesita_marathon::run::{MachinePorts, PortHolder};
 use mesita_os::port_holder::{self, Holder};
-use mesita_os::users;
+use mesita_os::{processes, users};
 
 /// Bytes after which Linux cuts the name of a process.
 const MAX_PROCESS_NAME_BYTES: usize = 15;
@@ -37,13 +37,19 @@ fn find_holder(address: SocketAddr) -> Option<PortHolder> {
         Holder::Process { name, .. } if is_own_program(&name) => None,
         Holder::Process { pid, name } => Some(PortHolder {
             description: format!("the process {name} ({pid})"),
-            may_be_engine: ENGINE_PROCESSES.iter().any(|start| name.starts_with(start)),
+            may_be_engine: ENGINE_PROCESSES.iter().any(|start| name.starts_with(start))
+                || is_in_container(pid),
         }),
         Holder::User(user) => Some(PortHolder {
             description: format!("a process of {}", users::name_of(user)),
             may_be_engine: true,
         }),
     }
+}
+
+/// A container on the network of the host holds its ports itself. Its processes have other ids inside.
+fn is_in_container(pid: i32) -> bool {
+    processes::innermost_id(pid).is_some_and(|inner| inner != pid)
 }
 
 /// A process without a name has just ended, and holds nothing any more.

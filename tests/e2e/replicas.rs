@@ -200,6 +200,23 @@ fn a_lost_replica_starts_empty_elsewhere_and_its_old_copy_stays() {
 }
 
 #[test]
+fn replicas_take_over_the_port_of_a_container_on_the_network_of_the_host() {
+    let Some(shop) = ComposeFolder::new().filter(|_| is_root()) else { return };
+    let address = TcpListener::bind("127.0.50.3:0").and_then(|free| free.local_addr()).expect("a port");
+    let old = format!("exec httpd -f -p {address}");
+    shop.save(&json!({ "services": { "db": shop.service(&old, json!({ "network_mode": "host" })) } }));
+    shop.says(&["compose", "up", "-d"]);
+    wait_for("the old container", || TcpStream::connect(address).ok());
+    let mut file = file(&shop, 2);
+    file["services"]["db"]["ports"] = json!([format!("{address}:7")]);
+    shop.save(&file);
+    shop.says(&["compose", "up", "-d", "--remove-orphans"]);
+    let greeting =
+        wait_for("the port", || BufReader::new(TcpStream::connect(address).ok()?).lines().next()?.ok());
+    assert_eq!(greeting, "db-1");
+}
+
+#[test]
 fn the_primary_gets_its_port_when_that_is_free_and_stays_reachable_through_an_update_and_a_rollback() {
     let Some(shop) = ComposeFolder::new() else { return };
     let taken = TcpListener::bind("127.0.50.2:0").expect("a port");
