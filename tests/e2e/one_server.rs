@@ -438,6 +438,24 @@ fn save_lone_service(team: &Team, version: &str, more: &Value) {
 }
 
 #[test]
+fn a_one_off_task_replaces_no_secret_of_the_deployed_services() {
+    let Some(team) = Team::start() else { return };
+    fs::write(team.folder.path().join("token"), TOKEN).expect("written");
+    let with_secret = "services: { web: { secrets: [key] } }\nsecrets: { key: { file: ./key } }";
+    fs::write(team.checkout().join("compose.override.yaml"), with_secret).expect("written");
+    fs::write(team.checkout().join("key"), "first").expect("written");
+    save_lone_service(&team, "1", &json!({ "volumes": null }));
+    team.run(&["deploy", "--build"]).expect("deployed");
+    fs::write(team.checkout().join("key"), "second").expect("written");
+    for line in ["run web /busybox true", "compose run --detach web /busybox true"] {
+        let said = team.run(&Vec::from_iter(line.split(' '))).expect(line);
+        let secret = team.run(&["secret", "show", "shop/key", "--reveal"]).expect("a secret");
+        assert_eq!(secret.trim(), "first", "{line}");
+        assert!(said.contains("gets the deployed value of the secret shop/key"), "{line}: {said}");
+    }
+}
+
+#[test]
 fn a_service_that_stops_first_keeps_running_if_its_new_image_does_not_load() {
     let Some(team) = Team::start() else { return };
     save_lone_service(&team, "1", &json!({}));

@@ -196,6 +196,16 @@ impl<'a> PreparedApply<'a> {
         Ok((Connection { found, known_containers, present }, lock))
     }
 
+    /// Keeps a one-off task from replacing the secrets of services that are deployed.
+    pub(super) async fn spare_deployed_secrets(&mut self, connection: &Connection) -> Result<()> {
+        match connection.client() {
+            Some(client) if !connection.known_containers.is_empty() => {
+                self.secrets.keep_only_new(client.services(), self.session.reporter).await
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Sends the request, and releases the lock. The result reports the progress until the release has reached its goal.
     ///
     /// # Errors

@@ -60,6 +60,7 @@ impl<'a> PreparedRun<'a> {
             return Err(ClientError::new("run cannot attach to a container of a cluster on other machines")
                 .hint("add --detach, or use `mesita run`"));
         }
+        Box::pin(prepared.spare_deployed_secrets(&connection)).await?;
         Ok(Self { prepared, task, connection, lock })
     }
 
