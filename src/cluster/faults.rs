@@ -1,12 +1,12 @@
 //! Injects faults into a cluster, and repairs them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_agent::containerizer::FakeContainerizer;
 use mesita_agent::core::container::{Exit, LaunchSpec};
-use mesita_api::v1::{self, container_info, master};
+use mesita_api::v1::{self, container_info};
 use mesita_node::What;
 use mesita_storage::{Fault, FaultKind};
 
@@ -40,6 +40,16 @@ pub(super) struct EndedTasks(Arc<Mutex<BTreeSet<String>>>);
 
 impl EndedTasks {
     pub(super) fn ids(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The ids of the tasks that have outlived the crash of their agent, by the number of that agent.
+#[derive(Debug, Default)]
+pub(super) struct SurvivingTasks(Mutex<BTreeMap<usize, Vec<String>>>);
+
+impl SurvivingTasks {
+    pub(super) fn by_agent(&self) -> MutexGuard<'_, BTreeMap<usize, Vec<String>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -92,9 +102,7 @@ impl Cluster {
     /// The part does not exist or does not run, or it does not end in time.
     pub async fn kill(&self, part: impl Into<Part>) -> Result<(), ClusterError> {
         let part = part.into();
-        let has_processes = matches!(part, Part::Agent(_)) && self.fault_injector.fakes().is_empty();
-        let mut processes = if has_processes { self.running_tasks().await } else { Vec::new() };
-        processes.retain(|task| !task.container.as_ref().is_some_and(has_image));
+        let tasks = if matches!(part, Part::Agent(_)) { self.running_tasks().await } else { Vec::new() };
         let agents_before = self.running_agents().await?;
         if self.fault_injector.has(part) {
             self.note(format!("the {part} is killed"));
@@ -102,19 +110,27 @@ impl Cluster {
         if !self.ask(move |node| Box::pin(node.kill(part))).await? {
             return Err(not_running(part));
         }
-        self.note_ended(processes, &agents_before).await
+        let Part::Agent(number) = part else { return Ok(()) };
+        let are_fake = !self.fault_injector.fakes().is_empty();
+        for task in self.of_ended_agents(tasks, &agents_before).await? {
+            if are_fake || task.container.as_ref().is_some_and(has_image) {
+                self.surviving_tasks.by_agent().entry(number).or_default().push(task.task_id.value);
+            } else {
+                self.ended_tasks.ids().insert(task.task_id.value);
+            }
+        }
+        Ok(())
     }
 
-    /// Notes that those of these tasks have ended whose agent ran before, and does not run now.
-    pub(super) async fn note_ended(
+    /// Those of the tasks whose agent ran before, and does not run now.
+    pub(super) async fn of_ended_agents(
         &self,
-        tasks: Vec<v1::Task>,
+        mut tasks: Vec<v1::Task>,
         agents_before: &BTreeSet<String>,
-    ) -> Result<(), ClusterError> {
-        let gone = agents_before - &self.running_agents().await?;
-        let ended = tasks.into_iter().filter(|task| gone.contains(&task.agent_id.value));
-        self.ended_tasks.ids().extend(ended.map(|task| task.task_id.value));
-        Ok(())
+    ) -> Result<Vec<v1::Task>, ClusterError> {
+        let ended = agents_before - &self.running_agents().await?;
+        tasks.retain(|task| ended.contains(&task.agent_id.value));
+        Ok(tasks)
     }
 
     /// The ids of the agents that run.
@@ -128,12 +144,10 @@ impl Cluster {
 
     /// The tasks that the leader counts as running. Empty if no master answers.
     pub(super) async fn running_tasks(&self) -> Vec<v1::Task> {
-        let call = master::Call { r#type: Some(master::call::Type::GetTasks.into()), ..Default::default() };
-        let Ok(Ok(Some(answer))) = tokio::time::timeout(LIST_TIMEOUT, self.operator().call(call, None)).await
-        else {
+        let Ok(Ok(listed)) = tokio::time::timeout(LIST_TIMEOUT, self.listed_tasks()).await else {
             return Vec::new();
         };
-        let mut tasks = answer.get_tasks.unwrap_or_default().tasks;
+        let mut tasks = listed.tasks;
         tasks.retain(|task| task.state() == v1::TaskState::TaskRunning);
         tasks
     }

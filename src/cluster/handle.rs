@@ -13,7 +13,7 @@ use mesita_node::{Addresses, BoundListeners, Failure, FaultInjector, Node, Part}
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-use super::faults::EndedTasks;
+use super::faults::{EndedTasks, SurvivingTasks};
 use super::logs::{Logs, written_last};
 use super::{Builder, ClusterError};
 
@@ -36,6 +36,7 @@ pub struct Cluster {
     directory: Arc<dyn DirectoryApi>,
     pub(super) fault_injector: FaultInjector,
     pub(super) ended_tasks: EndedTasks,
+    pub(super) surviving_tasks: SurvivingTasks,
     pub(super) logs: Logs,
     is_kept: Arc<AtomicBool>,
     keeps_on_failure: bool,
@@ -284,6 +285,7 @@ pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluste
         directory: running.directory,
         fault_injector: running.fault_injector,
         ended_tasks: EndedTasks::default(),
+        surviving_tasks: SurvivingTasks::default(),
         logs,
         is_kept,
         keeps_on_failure: options.keeps_on_failure,

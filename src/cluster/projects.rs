@@ -52,7 +52,9 @@ impl Cluster {
         let tasks = self.running_tasks().await;
         let agents_before = self.running_agents().await.map_err(has_ended)?;
         let outage = mesita_testkit::lose_agent(&self.target()?, number).await?;
-        self.note_ended(tasks, &agents_before).await.map_err(has_ended)?;
+        let lost = self.of_ended_agents(tasks, &agents_before).await.map_err(has_ended)?;
+        let survivors = self.surviving_tasks.by_agent().remove(&number).unwrap_or_default();
+        self.ended_tasks.ids().extend(lost.into_iter().map(|task| task.task_id.value).chain(survivors));
         Ok(outage)
     }
 

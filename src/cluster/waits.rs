@@ -106,10 +106,7 @@ impl Cluster {
     /// write nothing).
     pub async fn task_log(&self, task_id: &str, file: &str) -> Result<String, ClusterError> {
         let failed = |text: String| ClusterError::Invalid(format!("{file} of the task {task_id}: {text}"));
-        let kind = Some(master::call::Type::GetTasks.into());
-        let call = master::Call { r#type: kind, ..Default::default() };
-        let answer = self.operator().call(call, None).await.map_err(|error| failed(error.to_string()))?;
-        let tasks = answer.and_then(|answer| answer.get_tasks).unwrap_or_default();
+        let tasks = self.listed_tasks().await.map_err(failed)?;
         let mut all = tasks.tasks.into_iter().chain(tasks.completed_tasks).chain(tasks.unreachable_tasks);
         let task = all.find(|task| task.task_id.value == task_id);
         let task = task.ok_or_else(|| failed("no master knows the task".to_owned()))?;
@@ -122,6 +119,13 @@ impl Cluster {
         let chunk = agent.read_file(path, size.saturating_sub(CHUNK_BYTES), None).await;
         let data = chunk.map_err(|error| failed(error.to_string()))?.data;
         Ok(String::from_utf8_lossy(&data).into_owned())
+    }
+
+    /// The tasks that the leader knows.
+    pub(super) async fn listed_tasks(&self) -> Result<master::response::GetTasks, String> {
+        let call = master::Call { r#type: Some(master::call::Type::GetTasks.into()), ..Default::default() };
+        let answer = self.operator().call(call, None).await.map_err(|error| error.to_string())?;
+        Ok(answer.and_then(|answer| answer.get_tasks).unwrap_or_default())
     }
 
     /// The API of the agent with this id, if the agent runs.

@@ -136,6 +136,35 @@ fn a_wait_after_the_loss_of_an_agent_is_for_the_successors_of_its_tasks() {
 }
 
 #[test]
+fn a_wait_knows_of_the_loss_of_an_agent_that_had_crashed_before() {
+    let cluster = Cluster::builder().testing().start_blocking().expect("a cluster");
+    cluster.deploy(json!({ "id": "/web", "cmd": "x", "cpus": 0.1, "mem": 32 })).expect("taken");
+    cluster.wait_healthy("/web", DEADLINE).expect("healthy");
+    cluster.kill(Part::Agent(0)).expect("it runs");
+    let _outage = cluster.lose_agent(0).expect("it exists");
+    cluster.wait_healthy("/web", std::time::Duration::from_millis(100)).expect_err("no agent runs it");
+}
+
+#[test]
+fn a_wait_knows_of_the_pod_that_has_ended_with_its_agent() {
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let cluster = start(true).await;
+        let container = |name| {
+            let exec = json!({ "command": { "shell": "exec sleep 1000" } });
+            json!({ "name": name, "exec": exec, "resources": { "cpus": 0.1, "mem": 32 } })
+        };
+        let pod = json!({ "id": "/pod", "containers": [container("main"), container("side")] });
+        cluster.deploy(pod).await.expect("taken");
+        cluster.wait_healthy("/pod", DEADLINE).await.expect("healthy");
+        for part in [Part::Agent(0), Part::Agent(1)] {
+            cluster.kill(part).await.expect("it runs");
+        }
+        let waited = cluster.wait_healthy("/pod", std::time::Duration::from_millis(100)).await;
+        waited.expect_err("no agent runs it");
+    });
+}
+
+#[test]
 fn a_wait_after_the_crash_of_an_agent_is_for_new_processes() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     for has_program in [true, false] {
