@@ -281,7 +281,7 @@ impl Project {
             return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
         };
         let mut unfinished = self.unfinished.lock().await;
-        *unfinished = Some(UnfinishedWork::Reset);
+        let was_cancelled = matches!(unfinished.replace(UnfinishedWork::Reset), Some(UnfinishedWork::Reset));
         deployment.set_definitions(definitions);
         let resetting = async {
             let services = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
@@ -297,7 +297,10 @@ impl Project {
             Ok(())
         };
         let outcome = remote.within(deployment.timeout, "the reset", resetting).await;
-        *unfinished = None;
+        // Only a success proves that the volumes of a cancelled reset are whole again.
+        if outcome.is_ok() || !was_cancelled {
+            *unfinished = None;
+        }
         outcome
     }
 

@@ -237,6 +237,26 @@ fn a_wait_for_health_notices_a_cancelled_checkpoint_or_reset() -> Result<(), Pro
 }
 
 #[test]
+fn a_failed_reset_does_not_complete_a_cancelled_one() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let check = json!({ "test": "test ! -e /project/sick", "interval": "200ms", "retries": 3 });
+    let settings = json!({ "volumes": ["data:/data", ".:/project"], "healthcheck": check });
+    let web = folder.service("exec sleep 1000", settings);
+    folder.save(&json!({ "services": { "web": web }, "volumes": { "data": {} } }));
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let cluster = builder().start().await.expect("a cluster");
+        let shop = cluster.up(folder.path()).await?;
+        let checkpoint = shop.checkpoint().await?;
+        cancel_while_stopped(&shop, shop.reset(&checkpoint)).await?;
+        std::fs::write(folder.path().join("sick"), "").expect("written");
+        shop.reset(&checkpoint).await.expect_err("the service is unhealthy");
+        let refusal = shop.wait_healthy(SOON).await.expect_err("no reset has ended").to_string();
+        assert!(refusal.contains("call `reset` again"), "{refusal}");
+        Ok(())
+    })
+}
+
+#[test]
 fn a_fault_applies_to_a_restarted_service_when_the_restart_returns() -> Result<(), ProjectError> {
     let Some(folder) = ComposeFolder::new() else { return Ok(()) };
     folder.save(&json!({ "services": { "web": folder.service(SERVER, json!({ "ports": ["80"], "tmpfs": "/data" })) } }));
