@@ -178,35 +178,6 @@ impl NamedProject {
         }
     }
 
-    /// Refuses a command that would leave out containers of other machines. No `services` mean all.
-    pub(super) async fn refuse_other_machines(
-        &self,
-        command: &str,
-        services: &[String],
-        listed: &[ServiceContainer],
-        context: &Context,
-    ) -> Result<()> {
-        let mut status = match Box::pin(self.status_if_spread(listed, context)).await {
-            Ok(status) => status.unwrap_or_default(),
-            // Containers must stay within reach while the cluster is down.
-            Err(error) => {
-                context.printer.warning(&format!("containers on other machines may be missing: {error}"));
-                return Ok(());
-            }
-        };
-        status
-            .services
-            .retain(|name, service| !service.is_one_off && (services.is_empty() || services.contains(name)));
-        let found = Vec::from_iter(cluster_view::elsewhere(&status, listed));
-        if found.is_empty() {
-            return Ok(());
-        }
-        let problem =
-            format!("`{command}` reaches only this engine, and would leave out {}", found.join(", "));
-        Err(ClientError::new(problem)
-            .hint("use `docker` on each of these machines; `mesita wait` and `mesita stop` cover all"))
-    }
-
     /// The cluster that runs the project, if there is one.
     pub(super) async fn cluster(&self, context: &Context) -> Result<Option<ProjectClient>> {
         let (place, options) = (self.place()?, &context.global.cluster);
@@ -225,4 +196,24 @@ impl NamedProject {
     pub(super) async fn containers(&self) -> Result<ProjectContainers> {
         ProjectContainers::connect(&self.name).await
     }
+}
+
+/// Refuses a command that would leave out containers of other machines than the one with the `listed` ones. No `services` mean all.
+pub(super) fn refuse_other_machines(
+    command: &str,
+    status: Option<ProjectStatus>,
+    services: &[String],
+    listed: &[ServiceContainer],
+) -> Result<()> {
+    let mut status = status.unwrap_or_default();
+    status
+        .services
+        .retain(|name, service| !service.is_one_off && (services.is_empty() || services.contains(name)));
+    let found = Vec::from_iter(cluster_view::elsewhere(&status, listed));
+    if found.is_empty() {
+        return Ok(());
+    }
+    let problem = format!("`{command}` reaches only this engine, and would leave out {}", found.join(", "));
+    Err(ClientError::new(problem)
+        .hint("use `docker` on each of these machines; `mesita wait` and `mesita stop` cover all"))
 }

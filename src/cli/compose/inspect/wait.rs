@@ -6,7 +6,7 @@ use futures_util::stream::FuturesUnordered;
 use mesita_client::{ClientError, Exit, Result};
 
 use super::scope::Scope;
-use crate::compose::context::Context;
+use crate::compose::context::{Context, refuse_other_machines};
 use crate::compose::lifecycle::down;
 
 /// Arguments of `wait`.
@@ -25,12 +25,16 @@ pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit> {
     let scope = Scope::open_for_any(context, &arguments.services).await?;
     if arguments.down_project {
         let services = scope.replicas.expand(&arguments.services);
-        scope.project.refuse_other_machines("wait --down-project", &services, &scope.listed, context).await?;
+        // Without the cluster's answer, the removal could end containers for which nobody has waited.
+        let status = Box::pin(scope.project.status_if_spread(&scope.listed, context)).await?;
+        refuse_other_machines("wait --down-project", status, &services, &scope.listed)?;
     }
     let running = scope.of(&arguments.services).into_iter().filter(|container| container.is_running());
     let mut exits: FuturesUnordered<_> =
         running.map(async |one| (one, scope.containers.await_exit(&one.id).await)).collect();
-    scope.warn_of_other_machines(context, "wait").await;
+    if !arguments.down_project {
+        scope.warn_of_other_machines(context, "wait").await;
+    }
     let mut last = None;
     while let Some((container, code)) = exits.next().await {
         let code = code?.ok_or_else(|| {

@@ -4,7 +4,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use mesita_client::{Exit, Result};
 
-use crate::compose::context::Context;
+use crate::compose::context::{Context, refuse_other_machines};
 
 /// Arguments of `pause` and `unpause`.
 #[derive(Debug, Args)]
@@ -30,7 +30,13 @@ pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) ->
     }
     // A container that `docker pause` has frozen must be able to run again.
     if is_paused {
-        project.refuse_other_machines("compose pause", &services, &listed, context).await?;
+        match Box::pin(project.status_if_spread(&listed, context)).await {
+            Ok(status) => refuse_other_machines("compose pause", status, &services, &listed)?,
+            // Containers must stay within reach while the cluster is down.
+            Err(error) => {
+                context.printer.warning(&format!("containers on other machines may be missing: {error}"))
+            }
+        }
     }
     listed.retain(|container| {
         let is_chosen = match &project.loaded {
