@@ -83,17 +83,17 @@ impl Releases {
         }
         let elected = now.since(*clock.elected_since.get_or_insert(now));
         let is_settled = services.values().all(|app| {
-            let staying = replicas_of(view, app.id()).len();
-            let may_step_down = removed_replicas(app, &release.order) >= staying;
+            let may_step_down = loses_majority(app, &release.order, replicas_of(view, app.id()).len());
             elected >= time_for_reports(view, app, release) && (!may_step_down || elected >= STEP_DOWN_TIME)
         });
         if is_settled { verdict } else { None }
     }
 }
 
-/// How many replicas of the service of `replica` a release removes.
-pub(super) fn removed_replicas(replica: &AppSpec, order: &ReleaseOrder) -> usize {
-    order.removed.iter().filter(|id| ids::replica_set(id) == replica.replica_set_id()).count()
+/// Whether the replicas that are `staying` in the service of `replica` are no majority of those before a release.
+pub(super) fn loses_majority(replica: &AppSpec, order: &ReleaseOrder, staying: usize) -> bool {
+    let removed = order.removed.iter().filter(|id| ids::replica_set(id) == replica.replica_set_id());
+    removed.count() >= staying
 }
 
 /// Time in which all replicas of a service report their present roles. Zero if all have a role, and the release has started

@@ -17,7 +17,7 @@ use mesita_state::Operation;
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
-use super::primaries::{election_timeout, removed_replicas, service_failure};
+use super::primaries::{election_timeout, loses_majority, service_failure};
 use super::progress::{OpenRelease, Releases, propose_removal};
 use super::renames::awaits_removal;
 use crate::replicas::{has_primary, is_primary, is_up, replicas_of};
@@ -50,7 +50,7 @@ impl ReleaseDraft<'_> {
             self.relabel(old, REMOVED_BY_RELEASE, Some(number.to_string()));
             let staying = services.iter().filter(|app| app.replica_set_id() == old.replica_set_id()).count();
             if let Some(replica) = old.replica.as_ref().filter(|replica| replica.has_primary)
-                && removed_replicas(old, &self.order) >= staying
+                && loses_majority(old, &self.order, staying)
             {
                 self.warnings.push(format!(
                     "{} loses half of its replicas or more; a database that needs a majority then has no primary, unless you remove these members from its configuration first",

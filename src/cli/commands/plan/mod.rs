@@ -24,7 +24,7 @@ use mesita_compose::apps::{ImageFacts, Mapped, app_id};
 use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
 use mesita_definitions::routes::TAKES_ROUTES_FROM;
-use mesita_definitions::{AppSpec, check_reserved, ids, is_in_group, needed_secrets};
+use mesita_definitions::{AppSpec, Group, check_reserved, ids, needed_secrets, role_of_group};
 use mesita_images::archives::ClusterArchives;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
@@ -242,12 +242,13 @@ impl ComparedCluster {
         if roles.is_empty() {
             return Ok(());
         }
-        let groups = ListedGroup::all(&self.client.groups(false).await?);
+        let listed = ListedGroup::all(&self.client.groups(false).await?);
+        let stored =
+            |group: &ListedGroup| Group { enforce_role: Some(group.enforces_role), ..Group::default() };
+        let groups = listed.iter().map(|group| (group.path.clone(), stored(group))).collect();
         for (id, role) in roles {
-            if let Some(group) =
-                groups.iter().find(|group| group.enforces_role && is_in_group(id, &group.path))
-            {
-                group.path.trim_start_matches('/').clone_into(role);
+            if let Some(enforced) = role_of_group(id, &groups) {
+                enforced.clone_into(role);
             }
         }
         Ok(())
