@@ -276,5 +276,9 @@ fn a_full_volume_also_goes_with_its_project_in_a_cluster_that_goes_on() {
             assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         }
         assert_eq!(engine("GET", &format!("/volumes/{}_small", shop.name), b"").0, 404, "{down}");
+        let listed =
+            crate::support::output_of(shop.command(&["fault", "ls"]).env("MESITA_ADDR", dev.master()));
+        let listed = String::from_utf8_lossy(&listed.stdout);
+        assert!(!listed.contains("small"), "{down}: {listed}");
     }
 }
