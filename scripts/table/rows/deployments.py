@@ -33,9 +33,9 @@ def check_job(cell: Cell) -> None:
         "init": True,
         "volumes": ["backups:/backups:ro"],
     }
-    project.write_compose(
-        cell.source.yaml, {"services": {"db": POSTGRES_SERVICE, "reader": reader}}
-    )
+    db = {**POSTGRES_SERVICE, "volumes": ["data:/var/lib/postgresql/data"]}
+    additions = {"services": {"db": db, "reader": reader}, "volumes": {"data": {}}}
+    project.write_compose(cell.source.yaml, additions)
     project.start()
     [job] = project.query("job ls")["jobs"]
     due = datetime.fromisoformat(job["next"]).astimezone(ZoneInfo("Europe/Berlin"))
