@@ -447,7 +447,10 @@ fn a_one_off_task_replaces_no_secret_of_the_deployed_services() {
     save_lone_service(&team, "1", &json!({ "volumes": null }));
     team.run(&["deploy", "--build"]).expect("deployed");
     fs::write(team.checkout().join("key"), "second").expect("written");
-    for line in ["run web /busybox true", "compose run --detach web /busybox true"] {
+    for (scale, line) in
+        [("web=0", "compose run --detach web /busybox true"), ("web=1", "run web /busybox true")]
+    {
+        team.run(&["scale", scale]).expect(scale);
         let said = team.run(&Vec::from_iter(line.split(' '))).expect(line);
         let secret = team.run(&["secret", "show", "shop/key", "--reveal"]).expect("a secret");
         assert_eq!(secret.trim(), "first", "{line}");

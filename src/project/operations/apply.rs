@@ -79,6 +79,8 @@ pub struct Connection {
     found: Option<FoundCluster>,
     /// The containers of the project on all machines.
     known_containers: Vec<KnownContainer>,
+    /// Whether the cluster has services of the project, even without containers.
+    is_deployed: bool,
     /// The networks and volumes of this engine. `None` for a cluster on other machines.
     present: Option<Resources>,
 }
@@ -193,13 +195,16 @@ impl<'a> PreparedApply<'a> {
             resources::create_unused(session, &self.engine, &self.loaded.project, &present).await?;
         }
         let present = if is_here { Some(present) } else { None };
-        Ok((Connection { found, known_containers, present }, lock))
+        let is_deployed = status.is_some_and(|status| {
+            status.services.values().any(|service| !service.is_one_off) || !status.removed.is_empty()
+        });
+        Ok((Connection { found, known_containers, is_deployed, present }, lock))
     }
 
     /// Keeps a one-off task from replacing the secrets of services that are deployed.
     pub(super) async fn spare_deployed_secrets(&mut self, connection: &Connection) -> Result<()> {
         match connection.client() {
-            Some(client) if !connection.known_containers.is_empty() => {
+            Some(client) if connection.is_deployed => {
                 self.secrets.keep_only_new(client.services(), self.session.reporter).await
             }
             _ => Ok(()),
