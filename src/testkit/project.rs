@@ -34,7 +34,7 @@ pub struct Project {
     warnings: Vec<String>,
     /// The definitions at each checkpoint, by its directory. They have the numbers of replicas at that time.
     saved: Mutex<BTreeMap<PathBuf, Arc<TestDefinitions>>>,
-    /// Locked during a checkpoint or a reset. It keeps its value if the test drops that future.
+    /// Locked during a checkpoint or a reset. It keeps its value if that fails, or if the test drops its future.
     unfinished: tokio::sync::Mutex<Option<UnfinishedWork>>,
 }
 
@@ -151,26 +151,27 @@ impl Project {
     ///
     /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy, and
     /// leaves the other replicas alone. It leaves out the services that [`Service::stop`] has stopped. A health
-    /// check notices a broken link only after its `retries`. It also starts what a cancelled [`Project::checkpoint`] has stopped.
+    /// check notices a broken link only after its `retries`. It also starts what a failed or cancelled [`Project::checkpoint`]
+    /// has left stopped.
     ///
     /// # Errors
-    /// The time is over, a service has failed by itself and has no restart policy, or the last reset was cancelled.
+    /// The time is over, a service has failed by itself and has no restart policy, or the last reset has not succeeded.
     pub async fn wait_healthy(&self, timeout: Duration) -> Result<(), ProjectError> {
         let finishing = async { self.finish(&mut *self.unfinished.lock().await).await };
         self.deployment.0.remote.within(timeout, "the end of a checkpoint or a reset", finishing).await?;
         self.deployment.0.wait_healthy(timeout).await
     }
 
-    /// Starts the services of a cancelled checkpoint. The volumes of a cancelled reset may have any content, so that is an error.
+    /// Starts the services of an unfinished checkpoint. The volumes of an unfinished reset may have any content, so that is an error.
     async fn finish(&self, unfinished: &mut Option<UnfinishedWork>) -> Result<(), ProjectError> {
         match unfinished {
             None => return Ok(()),
             Some(UnfinishedWork::Checkpoint(services)) => {
                 let start = ProjectChange::Start(selection(services.clone(), Goal::Healthy));
-                self.deployment.0.release("the start after a cancelled checkpoint", start).await?;
+                self.deployment.0.release("the start after an unfinished checkpoint", start).await?;
             }
             Some(UnfinishedWork::Reset) => {
-                let problem = "a reset was cancelled, so services may be down and volumes incomplete; call `reset` again";
+                let problem = "a reset has failed or was cancelled, so services may be down and volumes incomplete; call `reset` again";
                 return Err(ProjectError::Invalid(problem.to_owned()));
             }
         }
@@ -239,9 +240,14 @@ impl Project {
         self.finish(&mut unfinished).await?;
         let mut running = remote.status().await?.services;
         running.retain(|_, service| !service.is_one_off && !service.is_stopped && !has_completed(service));
-        *unfinished = Some(UnfinishedWork::Checkpoint(running.into_keys().collect()));
+        *unfinished = Some(UnfinishedWork::Checkpoint(running.keys().cloned().collect()));
         let saved = Box::pin(checkpoint::save_in(remote, &directory, &options, std::future::pending())).await;
-        *unfinished = None;
+        let has_stopped_none = |now: ProjectStatus| {
+            !now.services.iter().any(|(name, service)| service.is_stopped && running.contains_key(name))
+        };
+        if saved.is_ok() || remote.status().await.is_ok_and(has_stopped_none) {
+            *unfinished = None;
+        }
         saved?;
         let restored = TestDefinitions::clone(&definitions).for_volumes(VolumeContent::Restored);
         self.saved().insert(directory.clone(), Arc::new(restored));
@@ -281,7 +287,7 @@ impl Project {
             return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
         };
         let mut unfinished = self.unfinished.lock().await;
-        let was_cancelled = matches!(unfinished.replace(UnfinishedWork::Reset), Some(UnfinishedWork::Reset));
+        *unfinished = Some(UnfinishedWork::Reset);
         deployment.set_definitions(definitions);
         let resetting = async {
             let services = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
@@ -296,12 +302,9 @@ impl Project {
             }
             Ok(())
         };
-        let outcome = remote.within(deployment.timeout, "the reset", resetting).await;
-        // Only a success proves that the volumes of a cancelled reset are whole again.
-        if outcome.is_ok() || !was_cancelled {
-            *unfinished = None;
-        }
-        outcome
+        remote.within(deployment.timeout, "the reset", resetting).await?;
+        *unfinished = None;
+        Ok(())
     }
 
     fn saved(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<TestDefinitions>>> {

@@ -200,6 +200,10 @@ impl Service {
     /// # Errors
     /// The service does not run, or there is no such signal.
     pub async fn signal(&self, signal: &str) -> Result<(), ProjectError> {
+        // The engine takes an empty name for KILL.
+        if signal.is_empty() {
+            return Err(ProjectError::Invalid(format!("the signal for {self} needs a name, such as HUP")));
+        }
         self.send(signal).await.map(drop)
     }
 

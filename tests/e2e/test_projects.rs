@@ -237,7 +237,7 @@ fn a_wait_for_health_notices_a_cancelled_checkpoint_or_reset() -> Result<(), Pro
 }
 
 #[test]
-fn a_failed_reset_does_not_complete_a_cancelled_one() -> Result<(), ProjectError> {
+fn a_wait_for_health_refuses_after_a_failed_reset() -> Result<(), ProjectError> {
     let Some(folder) = ComposeFolder::new() else { return Ok(()) };
     let check = json!({ "test": "test ! -e /project/sick", "interval": "200ms", "retries": 3 });
     let settings = json!({ "volumes": ["data:/data", ".:/project"], "healthcheck": check });
@@ -247,13 +247,47 @@ fn a_failed_reset_does_not_complete_a_cancelled_one() -> Result<(), ProjectError
         let cluster = builder().start().await.expect("a cluster");
         let shop = cluster.up(folder.path()).await?;
         let checkpoint = shop.checkpoint().await?;
-        cancel_while_stopped(&shop, shop.reset(&checkpoint)).await?;
         std::fs::write(folder.path().join("sick"), "").expect("written");
         shop.reset(&checkpoint).await.expect_err("the service is unhealthy");
-        let refusal = shop.wait_healthy(SOON).await.expect_err("no reset has ended").to_string();
+        std::fs::remove_file(folder.path().join("sick")).expect("removed");
+        let refusal = shop.wait_healthy(SOON).await.expect_err("no reset has succeeded").to_string();
         assert!(refusal.contains("call `reset` again"), "{refusal}");
         Ok(())
     })
+}
+
+#[test]
+fn a_wait_for_health_starts_what_a_failed_checkpoint_has_left_stopped() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let check = json!({ "test": "test ! -e /project/sick", "interval": "200ms", "retries": 3 });
+    let settings = json!({ "volumes": ["data:/data", ".:/project"], "healthcheck": check });
+    let db = folder.service("exec sleep 1000", settings);
+    // A completed job between the two makes them start in stages.
+    let after_db = json!({ "depends_on": { "db": { "condition": "service_healthy" } } });
+    let seed = folder.service("true", after_db);
+    let after_seed = json!({ "depends_on": { "seed": { "condition": "service_completed_successfully" } } });
+    let web = folder.service("exec sleep 1000", after_seed);
+    folder.save(&json!({ "services": { "db": db, "seed": seed, "web": web }, "volumes": { "data": {} } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    std::fs::write(folder.path().join("sick"), "").expect("written");
+    shop.checkpoint().expect_err("the database is unhealthy after its stop");
+    std::fs::remove_file(folder.path().join("sick")).expect("removed");
+    shop.service("db")?.restart()?;
+    shop.wait_healthy(SOON)?;
+    shop.service("web")?.exec(Command::shell("true"))?.check().map(drop)
+}
+
+#[test]
+fn a_signal_without_a_name_is_refused_and_kills_nothing() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    folder.save(&json!({ "services": { "web": folder.service("exec sleep 1000", json!({})) } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    let web = shop.service("web")?;
+    let refusal = web.signal("").expect_err("the engine would send KILL").to_string();
+    assert!(refusal.contains("such as HUP"), "{refusal}");
+    web.exec(Command::shell("true"))?.check().map(drop)
 }
 
 #[test]

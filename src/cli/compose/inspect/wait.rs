@@ -25,7 +25,7 @@ pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit> {
     let scope = Scope::open_for_any(context, &arguments.services).await?;
     if arguments.down_project {
         let services = scope.replicas.expand(&arguments.services);
-        // Without the cluster's answer, the removal could end containers for which nobody has waited.
+        // Without the cluster's answer, the removal could end containers that this command has not waited for.
         let status = Box::pin(scope.project.status_if_spread(&scope.listed, context)).await?;
         refuse_other_machines("wait --down-project", status, &services, &scope.listed)?;
     }
