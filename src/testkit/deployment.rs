@@ -8,6 +8,7 @@ use std::time::Duration;
 use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate};
 use mesita_client::Reporter;
 use mesita_client::services::faults::FaultClient;
+use mesita_docker::containerizer::is_cut_off;
 
 use super::addresses::Forwarder;
 use super::definitions::TestDefinitions;
@@ -138,10 +139,16 @@ impl Deployment {
         }
     }
 
-    /// The services with a container that is paused or has ended, although the cluster has not heard of that.
+    /// The services with a container that is paused, has ended or has lost its network, although the cluster has not heard of that.
     async fn stale_services(&self, status: &ProjectStatus) -> Result<Vec<String>, ProjectError> {
-        let containers = self.remote.engine.list().await?;
-        let runs = |name: &String| containers.iter().any(|one| one.name == *name && one.state() == "running");
+        let engine = &self.remote.engine;
+        let mut working = BTreeSet::new();
+        for container in engine.list().await?.into_iter().filter(|one| one.state() == "running") {
+            if !is_cut_off(&engine.client, &container.summary).await.map_err(ProjectError::of_request)? {
+                working.insert(container.name);
+            }
+        }
+        let runs = |name: &String| working.contains(name);
         let stale = status.services.iter().filter(|(_, service)| {
             let running = service.tasks.iter().filter(|task| health::is_running(task));
             !service.is_one_off && !running.filter_map(|task| task.container.as_ref()).all(runs)

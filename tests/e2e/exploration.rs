@@ -147,6 +147,14 @@ fn a_crash_that_loses_the_only_write_of_the_command_breaks_the_invariant() {
 }
 
 #[test]
+fn a_sidecar_that_restarts_with_its_crashed_service_is_no_finding() {
+    let Some(shop) = Shop::with(&[("about", "true")]) else { return };
+    let sidecar = shop.folder.service("exec sleep 1000", json!({ "network_mode": "service:web" }));
+    shop.add(&json!({ "sidecar": sidecar }));
+    shop.expect(shop.command(&["--only", "crash web"], "get about"), 0, &["in 1 trial."]);
+}
+
+#[test]
 fn a_command_that_only_trips_over_its_own_interruption_is_no_finding() {
     let Some(shop) = Shop::with(&[("lock", "mkdir /data/lock"), ("unlock", "rm -r /data/lock")]) else {
         return;

@@ -279,6 +279,21 @@ fn a_wait_for_health_starts_what_a_failed_checkpoint_has_left_stopped() -> Resul
 }
 
 #[test]
+fn a_wait_for_health_lasts_until_a_sidecar_has_the_new_network_of_its_service() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let vpn = folder.service("exec sleep 1000", json!({}));
+    let sidecar = folder.service("exec sleep 1000", json!({ "network_mode": "service:vpn" }));
+    folder.save(&json!({ "services": { "vpn": vpn, "sidecar": sidecar } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    shop.service("vpn")?.kill()?;
+    shop.wait_healthy(SOON)?;
+    let devices = shop.service("sidecar")?.exec(Command::shell("cat /proc/net/dev"))?.check()?.stdout;
+    assert!(devices.contains("eth0"), "{devices}");
+    Ok(())
+}
+
+#[test]
 fn a_signal_without_a_name_is_refused_and_kills_nothing() -> Result<(), ProjectError> {
     let Some(folder) = ComposeFolder::new() else { return Ok(()) };
     folder.save(&json!({ "services": { "web": folder.service("exec sleep 1000", json!({})) } }));

@@ -10,11 +10,13 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::models::ContainerInspectResponse;
+use bollard::Docker;
+use bollard::models::{ContainerInspectResponse, ContainerSummary};
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::docker::Parameter;
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use mesita_base::id::ContainerId;
+use mesita_base::time::Timestamp;
 
 use super::claims;
 use super::container_plan::{ContainerPlan, docker_info};
@@ -22,7 +24,7 @@ use super::containers::{Shared, TaskContext, is_running, started_at};
 use super::group_network::GroupMember;
 use super::ownership::ProjectContainer;
 use super::sharing_error::SharingError;
-use crate::engine::{EngineError, ReadContainers as _, if_applicable, if_present, is_absent};
+use crate::engine::{EngineError, ReadContainers as _, if_applicable, if_present};
 
 /// How long the agent leaves a container without its network. A deployment that replaced the owner of the network ends
 /// the container within this time, and then no task is lost.
@@ -124,15 +126,8 @@ impl Shared {
     async fn end_if_cut_off(&self, container_id: &ContainerId, owner: &str) -> Result<(), EngineError> {
         let client = self.engine.client().await?;
         let own_start = self.state().running.get(container_id).and_then(|running| running.started_at);
-        match client.read_container(owner).await {
-            // An owner that has started again has a new network.
-            Ok(found)
-                if is_running(&found) && own_start.is_none_or(|own| started_at(&found) <= Some(own)) =>
-            {
-                return Ok(());
-            }
-            Err(error) if !is_absent(&error) => return Err(error.into()),
-            _ => {}
+        if has_network_since(client, owner, own_start).await? {
+            return Ok(());
         }
         match self.state().running.get_mut(container_id) {
             Some(running) => running.is_cut_off = true,
@@ -141,4 +136,26 @@ impl Shared {
         tracing::info!(container = %container_id, "ending a container whose network has ended with another service");
         if_applicable(client.stop_container(&self.engine_name(container_id), None).await)
     }
+}
+
+/// Whether a container uses the network of another one that has ended since. Its agent is then about to end it.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn is_cut_off(client: &Docker, container: &ContainerSummary) -> Result<bool, EngineError> {
+    let mode = container.host_config.as_ref().and_then(|host| host.network_mode.as_deref());
+    let Some(owner) = mode.and_then(|mode| mode.strip_prefix("container:")) else { return Ok(false) };
+    let id = container.id.as_deref().unwrap_or_default();
+    let Some(found) = if_present(client.read_container(id).await)? else { return Ok(true) };
+    Ok(!has_network_since(client, owner, started_at(&found)).await?)
+}
+
+/// Whether `owner` still has the network that it had at a time. One that has started again has a new network.
+async fn has_network_since(
+    client: &Docker,
+    owner: &str,
+    since: Option<Timestamp>,
+) -> Result<bool, EngineError> {
+    let Some(found) = if_present(client.read_container(owner).await)? else { return Ok(false) };
+    Ok(is_running(&found) && since.is_none_or(|since| started_at(&found) <= Some(since)))
 }

@@ -137,7 +137,7 @@ impl<'a> TrialRunner<'a> {
         tasks.retain(|_, service| self.stack.baseline.services.contains(service));
         if let Attempt::WithFault = attempt {
             self.has_had_fault = true;
-            tasks.retain(|_, service| trial.services != [&**service]);
+            tasks.retain(|_, service| !self.stack.is_target(service, &trial.services));
         }
         let own_requests = Box::pin(self.exercise(trial, attempt, earlier.as_ref(), seen)).await?;
         let stack = &self.stack;

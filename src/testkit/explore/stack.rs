@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
+use mesita_compose::reader::model::NetworkMode;
 use tokio::process::Command;
 
 use super::core::baseline::{Baseline, ReplicaAccess};
@@ -29,6 +30,8 @@ pub(super) struct Stack {
     pub(super) possible_jobs: Vec<String>,
     /// Why the calls to outside hosts could not be counted.
     pub(super) outside_problem: Option<String>,
+    /// For each service with `network_mode: service:NAME`, that name.
+    network_owners: BTreeMap<String, String>,
     cluster_address: String,
     clock: SystemClock,
 }
@@ -43,7 +46,11 @@ impl Stack {
     ) -> Self {
         let mut baseline = Baseline::default();
         baseline.patience = patience;
+        let mut network_owners = BTreeMap::new();
         for (name, service) in &original.services {
+            if let NetworkMode::Service(owner) = &service.networking.mode {
+                network_owners.insert(name.clone(), owner.clone());
+            }
             if let Some(replica) = &service.replica {
                 let access = if replica.has_primary { ReplicaAccess::Proxied } else { ReplicaAccess::Direct };
                 baseline.replicas.insert(name.clone(), access);
@@ -58,6 +65,7 @@ impl Stack {
             baseline,
             possible_jobs: possible_jobs.map(|(name, _)| name.clone()).collect(),
             outside_problem: None,
+            network_owners,
             cluster_address: cluster.target.address().to_owned(),
             clock: SystemClock::new(),
         }
@@ -169,6 +177,12 @@ impl Stack {
             );
         }
         Ok(tasks)
+    }
+
+    /// Whether a fault with these targets is aimed at a service alone, or at the one whose network it uses.
+    pub(super) fn is_target(&self, service: &str, targets: &[String]) -> bool {
+        targets == [service]
+            || self.network_owners.get(service).is_some_and(|owner| self.is_target(owner, targets))
     }
 
     /// The services of those `tasks` that have ended.
