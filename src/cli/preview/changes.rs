@@ -197,7 +197,7 @@ pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
             "in place if other services on its machine know its address; otherwise the new instance starts first"
                 .to_owned()
         }
-        None => "the new instance starts first, if there is room for both".to_owned(),
+        None => "the new instance starts first, if there is room for both; otherwise the old one ends first".to_owned(),
     })
 }
 
