@@ -282,6 +282,32 @@ fn wait_for_echo(from: &Machine, address: &str) {
 }
 
 #[test]
+fn a_running_client_follows_a_name_that_a_renamed_service_keeps_as_an_alias() {
+    let Some(image) = Image::make() else { return };
+    let Some(cluster) = Cluster::start() else { return };
+    let project = cluster.folder.path().join("shop");
+    fs::create_dir(&project).expect("made");
+    // Each machine has room for one instance.
+    let service = |command: &str| {
+        json!({
+            "image": image.name, "pull_policy": "never", "command": ["sh", "-c", command], "stop_signal": "KILL",
+            "deploy": { "resources": { "reservations": { "cpus": "1.5" } } },
+        })
+    };
+    let client = service("while true; do timeout 2 wget -q -O - http://db/; sleep 0.2; done");
+    for name in ["db", "maria"] {
+        let page = format!("page-of-{name}");
+        let mut server = service(&format!("echo {page} > /www/index.html; exec httpd -f -h /www"));
+        server["networks"] = json!({ "default": { "aliases": ["db"] } });
+        let file = json!({ "services": { "client": client, name: server } });
+        fs::write(project.join("compose.yaml"), file.to_string()).expect("written");
+        cluster.run(0, &project, &["deploy", "--remove-orphans"]).expect("deployed");
+        let has_page = |node: &Node| output_of_tasks(&node.data).contains(&page);
+        wait_for(&page, || cluster.nodes.iter().any(has_page).then_some(()));
+    }
+}
+
+#[test]
 fn every_machine_leads_a_published_port_to_its_service() {
     let Some(image) = Image::make() else { return };
     let Some(mut cluster) = Cluster::start() else { return };

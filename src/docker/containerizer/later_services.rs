@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _, Write as _};
 use std::net::Ipv4Addr;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -16,6 +17,7 @@ use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::discovery::{EngineNetwork, ProjectService};
+use mesita_api::docker::Parameter;
 use mesita_api::interfaces::{ServiceGuard, ServiceNetwork};
 use mesita_api::service_names::{NamesOfServices, NetworkNames, names_of_others};
 use mesita_api::task_labels::{ServiceNames, TaskService};
@@ -23,10 +25,11 @@ use mesita_os::users;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::{AbortHandle, JoinError};
 
+use super::container_plan::docker_info;
 use super::containers::Shared;
 use super::former_addresses::{self, FormerAddresses};
-use super::labels;
 use super::services::engine_network;
+use super::{labels, moved_names};
 use crate::engine::EngineError;
 
 /// Begins the comment after an address that the agent has added.
@@ -49,7 +52,7 @@ pub(super) enum HostsError {
     #[error("cannot read {path}: {error}")]
     Read { path: PathBuf, error: io::Error },
     #[error("cannot change {path}: {error}")]
-    Append { path: PathBuf, error: io::Error },
+    Change { path: PathBuf, error: io::Error },
     #[error("the proxy cannot take the address {address} of {service}")]
     AddressUnavailable { address: Ipv4Addr, service: String },
 }
@@ -64,6 +67,8 @@ impl Drop for Following {
 struct ServiceContainer {
     node: Arc<dyn ServiceNetwork>,
     service: TaskService,
+    /// The names for which the agent may have given the engine a line.
+    names_at_start: ServiceNames,
     /// Its `/etc/hosts` on this machine.
     hosts: PathBuf,
     /// Its networks, by their names in the engine.
@@ -120,7 +125,9 @@ impl Shared {
         former.add(&self.vacated, &hosts_text(found));
         let mut names = node.names_of_services();
         let own = service.own.clone();
-        let container = ServiceContainer { node, service, hosts, joined, guards: Vec::new(), former };
+        let names_at_start = without_extra_hosts(service.names.clone(), spec);
+        let container =
+            ServiceContainer { node, service, names_at_start, hosts, joined, guards: Vec::new(), former };
         let container = Arc::new(AsyncMutex::new(container));
         self.service_containers.add(own.clone(), &container);
         let shared = Arc::clone(self);
@@ -130,6 +137,9 @@ impl Shared {
                 let wanted = names_for(&own, &names.borrow_and_update());
                 removals.borrow_and_update();
                 let mut locked = container.lock().await;
+                if let Err(problem) = locked.erase_moved_names(wanted.clone()).await {
+                    tracing::warn!(%problem, service = %own.service, "a container may know a name that leads to its former service");
+                }
                 if let Err(problem) = Box::pin(locked.add(&shared, wanted, AddressChoice::Needed)).await {
                     tracing::warn!(%problem, service = %own.service, "a container does not find services that started after it");
                 }
@@ -181,7 +191,36 @@ fn unique_names(all: &ServiceNames, at_start: &ServiceNames, service: &str) -> S
     if known.values().all(BTreeMap::is_empty) { all.clone() } else { known }
 }
 
+/// Leaves out the names for which the definition of a container has an address of its own.
+fn without_extra_hosts(mut names: ServiceNames, spec: &LaunchSpec) -> ServiceNames {
+    for parameter in docker_info(spec).into_iter().flat_map(|docker| &docker.parameters) {
+        if let Ok(Parameter::AddHost(host)) = Parameter::parse(&parameter.key, &parameter.value) {
+            let name = host.split([':', '=']).next().unwrap_or_default();
+            names.values_mut().for_each(|names| names.retain(|known, _| known != name));
+        }
+    }
+    names
+}
+
 impl ServiceContainer {
+    /// Erases the names that have passed to another service, so that the container gets them anew.
+    async fn erase_moved_names(&self, now: ServiceNames) -> Result<(), HostsError> {
+        if now.is_empty() {
+            return Ok(());
+        }
+        let path = self.hosts.clone();
+        let at_start = self.names_at_start.clone();
+        let erasing = tokio::task::spawn_blocking(move || {
+            for place in moved_names::find(&read_hosts(&path)?, &at_start, &now) {
+                // The container may be reading the file, so all other bytes keep their places.
+                let file = std::fs::OpenOptions::new().write(true).open(&path)?;
+                file.write_all_at(" ".repeat(place.len()).as_bytes(), place.start as u64)?;
+            }
+            Ok(())
+        });
+        erasing.await?.map_err(|error| HostsError::Change { path: self.hosts.clone(), error })
+    }
+
     /// Adds the names that the container does not know yet.
     async fn add(
         &mut self,
@@ -231,7 +270,7 @@ impl ServiceContainer {
         let hosts = self.hosts.clone();
         let writing = tokio::task::spawn_blocking(move || append(&hosts, &lines));
         let written = writing.await?;
-        written.map_err(|error| HostsError::Append { path: self.hosts.clone(), error })
+        written.map_err(|error| HostsError::Change { path: self.hosts.clone(), error })
     }
 
     /// Has the proxy take over the addresses that the container may know, and whose containers are gone.
@@ -332,7 +371,7 @@ fn hosts_text(found: &ContainerInspectResponse) -> String {
 }
 
 /// Reads what [`line`] has written.
-fn added_service(line: &str) -> Option<(&str, Ipv4Addr)> {
+pub(super) fn added_service(line: &str) -> Option<(&str, Ipv4Addr)> {
     let (entry, service) = line.split_once(COMMENT)?;
     Some((service, entry.split_whitespace().next()?.parse().ok()?))
 }
