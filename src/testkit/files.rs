@@ -32,7 +32,7 @@ impl Service {
         fs::read(&file).map_err(ProjectError::of_file(&file))
     }
 
-    /// Creates or replaces a file. It belongs to the user of the container, and all users can read it.
+    /// Creates or replaces a file. It then belongs to the user of the container, and has the mode 0644.
     ///
     /// # Errors
     /// The folder of the file does not exist, is read-only, or is in a `tmpfs`.

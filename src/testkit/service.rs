@@ -125,9 +125,10 @@ impl Service {
     /// `wait_healthy` waits for its health.
     ///
     /// # Errors
-    /// It cannot start, or a service that it depends on does not become ready.
+    /// It is scaled to 0, it cannot start, or a service that it depends on does not become ready.
     pub async fn start(&self) -> Result<(), ProjectError> {
         self.check_defined()?;
+        self.check_has_replicas().await?;
         let mut chosen = selection(self.services(), Goal::Started);
         if self.choice().number.is_some() {
             let status = self.deployment.remote()?.status().await?;
@@ -148,7 +149,18 @@ impl Service {
     /// As [`Service::start`].
     pub async fn restart(&self) -> Result<(), ProjectError> {
         let change = ProjectChange::Restart(self.all_replicas("restart")?);
+        self.check_has_replicas().await?;
         self.deployment.release(&format!("{self} to restart"), change).await
+    }
+
+    /// The cluster would report the start of no containers as a success.
+    async fn check_has_replicas(&self) -> Result<(), ProjectError> {
+        let status = self.deployment.remote()?.status().await?;
+        let is_empty = |name: &String| status.services.get(name).is_some_and(|service| service.scale == 0);
+        if self.services().iter().all(is_empty) {
+            return Err(ProjectError::Invalid(format!("{self} has no containers; `scale` gives it some")));
+        }
+        Ok(())
     }
 
     /// Freezes the processes. Their connections stay open, and get no answer.

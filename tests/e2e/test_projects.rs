@@ -294,7 +294,7 @@ fn a_wait_for_health_lasts_until_a_sidecar_has_the_new_network_of_its_service() 
 }
 
 #[test]
-fn a_signal_without_a_name_is_refused_and_kills_nothing() -> Result<(), ProjectError> {
+fn a_signal_without_a_name_and_a_start_without_containers_are_refused() -> Result<(), ProjectError> {
     let Some(folder) = ComposeFolder::new() else { return Ok(()) };
     folder.save(&json!({ "services": { "web": folder.service("exec sleep 1000", json!({})) } }));
     let cluster = builder().start_blocking().expect("a cluster");
@@ -302,7 +302,14 @@ fn a_signal_without_a_name_is_refused_and_kills_nothing() -> Result<(), ProjectE
     let web = shop.service("web")?;
     let refusal = web.signal("").expect_err("the engine would send KILL").to_string();
     assert!(refusal.contains("such as HUP"), "{refusal}");
-    web.exec(Command::shell("true"))?.check().map(drop)
+    web.exec(Command::shell("true"))?.check()?;
+
+    web.scale(0)?;
+    for outcome in [web.start(), web.restart()] {
+        let refusal = outcome.expect_err("nothing runs").to_string();
+        assert!(refusal.contains("`scale` gives it some"), "{refusal}");
+    }
+    Ok(())
 }
 
 #[test]
