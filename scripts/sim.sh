@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Runs the simulator at length, optimised: sim.sh WORLDS [SECONDS [TEST_FILTER…]], or without arguments what is run before a
 # release: 10,000 worlds of a minute and 50 of an hour. MESITA_SEED sets the first seed.
+# The data worlds are by far the quickest: sim.sh 2000 60 no_write_is_lost
 # sim.sh build: only builds it.
-# sim.sh planted: each bug that is planted on purpose must be found. With MESITA_PLANTED=1, the other runs use the same
-# build, with all bugs switched off.
+# sim.sh planted: each bug that is planted on purpose must be found within 2,000 seeds; MESITA_BUG selects one.
+# With MESITA_PLANTED=1, the other runs use the same build, with all bugs switched off.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 run() {
