@@ -14,6 +14,7 @@ use super::addresses::Forwarder;
 use super::definitions::TestDefinitions;
 use super::error::ProjectError;
 use super::health::{self, HealthStep};
+use super::isolation::network_owner;
 use super::remote::{RemoteProject, selection};
 
 /// Interval between two questions for the state of a project. The cluster answers from memory.
@@ -142,9 +143,14 @@ impl Deployment {
     /// The services with a container that is paused, has ended or has lost its network, although the cluster has not heard of that.
     async fn stale_services(&self, status: &ProjectStatus) -> Result<Vec<String>, ProjectError> {
         let engine = &self.remote.engine;
+        let definitions = self.definitions();
         let mut working = BTreeSet::new();
         for container in engine.list().await?.into_iter().filter(|one| one.state() == "running") {
-            if !is_cut_off(&engine.client, &container.summary).await.map_err(ProjectError::of_request)? {
+            // No new network comes from a service that is stopped or has completed.
+            let owner = status.services.get(network_owner(&definitions.loaded.project, &container.service));
+            let awaits_network = owner.is_some_and(|owner| owner.tasks.iter().any(health::is_running))
+                && is_cut_off(&engine.client, &container.summary).await.map_err(ProjectError::of_request)?;
+            if !awaits_network {
                 working.insert(container.name);
             }
         }

@@ -290,7 +290,9 @@ fn a_wait_for_health_lasts_until_a_sidecar_has_the_new_network_of_its_service() 
     shop.wait_healthy(SOON)?;
     let devices = shop.service("sidecar")?.exec(Command::shell("cat /proc/net/dev"))?.check()?.stdout;
     assert!(devices.contains("eth0"), "{devices}");
-    Ok(())
+
+    shop.service("vpn")?.stop()?;
+    shop.wait_healthy(SOON)
 }
 
 #[test]

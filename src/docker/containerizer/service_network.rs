@@ -138,7 +138,7 @@ impl Shared {
     }
 }
 
-/// Whether a container uses the network of another one that has ended since. Its agent is then about to end it.
+/// Whether a container uses the network of another one that has ended since.
 ///
 /// # Errors
 /// The engine does not answer.
