@@ -14,6 +14,7 @@ use super::masters::Process;
 use super::schedule::EventKind;
 use super::world::World;
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The cluster must recover within this time after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 /// The same for lost status updates, because an agent waits longer before each repetition, up to ten minutes.
@@ -58,8 +59,29 @@ fn check_volumes(process: &Process) -> Result<(), String> {
 }
 
 impl World {
+    /// Runs the world after its last fault, until the cluster has recovered.
+    ///
+    /// The end of a long timeout causes work, as a fault does: a leader records that a transfer has failed, and the
+    /// other masters apply that a moment later. So `RECOVERY_TIMEOUT` begins anew after each longer wait.
+    pub(super) fn await_recovery(&mut self) -> Result<(), String> {
+        let last_fault = self.now;
+        let mut last_long_wait = last_fault;
+        loop {
+            self.run_until(self.now.after(CHECK_INTERVAL))?;
+            let Err(violation) = self.check_recovered() else { return Ok(()) };
+            let is_long_wait = violation.patience > RECOVERY_TIMEOUT;
+            let since = if is_long_wait { last_fault } else { last_long_wait };
+            if self.now.since(since) >= violation.patience {
+                return Err(format!("the cluster does not recover: {}", violation.why));
+            }
+            if is_long_wait {
+                last_long_wait = self.now;
+            }
+        }
+    }
+
     /// Checks that the cluster has recovered from all faults.
-    pub(super) fn check_recovered(&mut self) -> Result<(), Violation> {
+    fn check_recovered(&mut self) -> Result<(), Violation> {
         if self.options.only_majority {
             return self.check_majority();
         }

@@ -510,18 +510,7 @@ impl World {
         let end = self.now.after(self.options.duration);
         self.run_until(end)?;
         self.repair_all();
-        let since = self.now;
-        loop {
-            let next = self.now.after(Duration::from_secs(5));
-            self.run_until(next)?;
-            match self.check_recovered() {
-                Ok(()) => return Ok(()),
-                Err(violation) if self.now.since(since) >= violation.patience => {
-                    return Err(format!("the cluster does not recover: {}", violation.why));
-                }
-                Err(_) => {}
-            }
-        }
+        self.await_recovery()
     }
 
     pub(super) fn run_until(&mut self, end: Mono) -> Result<(), String> {
