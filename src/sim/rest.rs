@@ -63,7 +63,7 @@ impl World {
     ///
     /// The end of a long timeout causes work, as a fault does: a leader records that a transfer has failed, and the
     /// other masters apply that a moment later. So `RECOVERY_TIMEOUT` begins anew after each longer wait.
-    pub(super) fn await_recovery(&mut self) -> Result<(), String> {
+    pub(super) fn run_until_recovered(&mut self) -> Result<(), String> {
         let last_fault = self.now;
         let mut last_long_wait = last_fault;
         loop {

@@ -510,7 +510,7 @@ impl World {
         let end = self.now.after(self.options.duration);
         self.run_until(end)?;
         self.repair_all();
-        self.await_recovery()
+        self.run_until_recovered()
     }
 
     pub(super) fn run_until(&mut self, end: Mono) -> Result<(), String> {
