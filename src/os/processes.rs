@@ -100,13 +100,20 @@ pub fn kill_tree(leader: i32) -> Result<(), Errno> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::process::{Command, Stdio};
+
     use super::*;
 
     #[test]
     fn a_program_is_found_by_its_name_and_its_user() {
-        let mut child = std::process::Command::new("sleep").arg("1000").spawn().expect("it starts");
+        let cat = Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = cat.expect("it starts");
+        // `spawn` can return before the kernel has given the process its name. It has the name once it answers.
+        child.stdin.as_mut().expect("a pipe").write_all(b"x").expect("it reads");
+        child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it answers");
         let user = crate::users::own().uid;
-        let found = [user, u32::MAX - 1].map(|user| find_program("sleep", user).is_some());
+        let found = [user, u32::MAX - 1].map(|user| find_program("cat", user).is_some());
         child.kill().and_then(|()| child.wait()).expect("it ends");
         assert_eq!(found, [true, false]);
     }
