@@ -112,11 +112,13 @@ fn without_a_command_it_ends_with_its_input() {
 fn it_ends_with_its_parent() {
     let run_id = own("parent");
     // The shell is the parent process. The pipe that is its input stays open all the time.
+    // Dash replaces the input of a background command with /dev/null before it redirects, so the pipe needs a copy.
     let mut shell = std::process::Command::new("sh")
         .env(RUN_ID, &run_id)
-        .args(["-c", "\"$0\" with <&0 & wait", env!("CARGO_BIN_EXE_mesita")])
+        .args(["-c", "exec 3<&0; \"$0\" with <&3 & wait", env!("CARGO_BIN_EXE_mesita")])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
         .spawn()
         .expect("a shell");
     let input = shell.stdin.take();
@@ -126,6 +128,8 @@ fn it_ends_with_its_parent() {
     assert!(!processes_of(&run_id).is_empty());
     end(&mut shell);
     nothing_is_left(&run_id);
+    let said = std::io::read_to_string(shell.stderr.take().expect("piped")).expect("readable");
+    assert!(said.contains("the process that started this command has ended"), "{said}");
     drop(input);
 }
 
