@@ -15,9 +15,9 @@ use super::schedule::EventKind;
 use super::world::World;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The cluster must recover within this time after the last fault.
+/// The cluster must recover within this time after the last fault, or after the end of one of the longer waits.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
-/// The same for lost status updates, because an agent waits longer before each repetition, up to ten minutes.
+/// The wait for lost status updates, because an agent waits longer before each repetition, up to ten minutes.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(800);
 /// The same for containers that ignore SIGTERM. An agent that restarts during the grace period sends SIGKILL late if
 /// its clock was set back, by up to an hour.
@@ -26,7 +26,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 /// A condition that does not hold yet after the last fault.
 pub(super) struct Violation {
     pub(super) why: String,
-    /// The condition may be violated for this long after the last fault.
+    /// The condition may be violated for this long. `run_until_recovered` says from when.
     pub(super) patience: Duration,
 }
 
