@@ -8,12 +8,19 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::harness::needs::Need;
-use crate::support::{DEADLINE, end, own_run_id, wait_for};
+use crate::support::{DEADLINE, end, own_run_id, remember, wait_for};
 
 /// Starts Chromium so that it reads messages from stdin and writes them to stdout. It expects its pipes at the
 /// descriptors 3 and 4.
 const START: &str = r#"exec chromium --headless --no-sandbox --disable-gpu --disable-dev-shm-usage --no-first-run \
     --remote-debugging-pipe --user-data-dir="$0" about:blank 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
+
+/// What a confirmed dialog does: "closed", "waiting" for its request, or the problem that it shows.
+const DIALOG_STATE: &str = "(() => {
+    const dialog = document.querySelector('dialog[open]');
+    if (!dialog) return 'closed';
+    return dialog.querySelector('.buttons :disabled') ? 'waiting' : dialog.querySelector('form > .problem').textContent;
+})()";
 
 /// A browser with one page. Dropping it ends the browser.
 pub(crate) struct Browser {
@@ -113,7 +120,10 @@ impl Browser {
 
     /// The text that a person sees in the page.
     pub(crate) fn text(&mut self) -> String {
-        self.evaluate("document.body?.innerText ?? ''").as_str().unwrap_or_default().to_owned()
+        let text = self.evaluate("document.body?.innerText ?? ''");
+        let text = text.as_str().unwrap_or_default();
+        remember("the page", text.as_bytes());
+        text.to_owned()
     }
 
     /// Waits until the page shows all of these texts.
@@ -121,6 +131,22 @@ impl Browser {
         wait_for(&format!("{wanted:?} in the page"), || {
             let text = self.text();
             wanted.iter().all(|wanted| text.contains(wanted)).then_some(())
+        });
+    }
+
+    /// Confirms the open dialog, and waits until it has closed. Chromium may cancel the request before it is sent (see
+    /// [`Self::load`]), and then this confirms again. Any other problem fails the test.
+    pub(crate) fn confirm(&mut self) {
+        let submit = "document.querySelector('dialog form').requestSubmit()";
+        self.evaluate(submit);
+        wait_for("the dialog to close", || match self.evaluate(DIALOG_STATE).as_str() {
+            Some("closed") => Some(()),
+            Some("waiting") => None,
+            Some("the cluster does not answer") => {
+                self.evaluate(submit);
+                None
+            }
+            problem => panic!("the dialog says {problem:?}"),
         });
     }
 

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::browser::Browser;
 use crate::nodes::{cli, found};
 use crate::support::{Dev, end, exchange, lines_of, program, request, wait_for};
+use crate::v2::settled;
 
 fn page_of(dev: &Dev) -> String {
     dev.ready["ui"].as_str().expect("the address of the page").to_owned()
@@ -34,14 +35,17 @@ fn the_page_follows_a_service_without_a_reload() {
 
     browser.click("/web");
     browser.wait_for_text(&["1 of 1 run", "Instances", "Logs"]);
+    // During a deployment, the cluster refuses another change.
+    settled(&dev);
     browser.click("Scale");
     browser.evaluate("document.querySelector('dialog input').value = 2");
-    browser.evaluate("document.querySelector('dialog form').requestSubmit()");
+    browser.confirm();
     browser.wait_for_text(&["2 of 2 run"]);
     browser.click("Logs");
     browser.wait_for_text(&["ready"]);
     browser.click("Stop");
-    browser.click("Stop and remove");
+    browser.wait_for_text(&["Stop and remove"]);
+    browser.confirm();
     browser.wait_for_text(&["was removed"]);
     assert_eq!(browser.evaluate("window.isSamePage"), true);
 }

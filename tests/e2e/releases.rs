@@ -93,7 +93,7 @@ fn the_page_offers_the_rollback_beside_the_failure() {
     browser.wait_for_text(&["Needs attention", "Roll back shop to release 1"]);
     browser.click("Roll back shop to release 1");
     browser.wait_for_text(&["web replaced (cmd)"]);
-    browser.evaluate("document.querySelector('dialog form').requestSubmit()");
+    browser.confirm();
     browser.evaluate("location.hash = '#/service/shop/web?releases'");
     browser.wait_for_text(&["rollback to 1", "web page", "<i>ada", "exit status 3", "1 of 1 run"]);
 }
