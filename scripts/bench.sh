@@ -3,11 +3,13 @@
 # It goes on after one that fails or skips work, and then exits with 1.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. scripts/lib/program.sh
+choose_measured_program
 incomplete=()
 for bench in cluster embedding simulator consensus failover forwarding ingress scale services state compose projects volumes; do
     cargo bench --locked --profile dist --bench "$bench" || incomplete+=("$bench")
 done
-MESITA_BIN=${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/dist/mesita} benches/server.sh || incomplete+=(server)
+benches/server.sh || incomplete+=(server)
 if [ "${#incomplete[@]}" -gt 0 ]; then
     echo "not measured in full: ${incomplete[*]}" >&2
     exit 1

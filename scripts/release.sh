@@ -12,23 +12,20 @@ built=${MESITA_BIN:+$(realpath -e "$MESITA_BIN")}
 files=${1:+$(realpath -m "$1")}
 cd "$(dirname "$0")/.."
 umask 022
+# shellcheck source=scripts/lib/program.sh
+. scripts/lib/program.sh
 
 CARGO_DEB_VERSION=3.8.0
 MATURIN_VERSION=1.17.0
 WHEEL_VERSION=0.45.1
-ZIGBUILD_VERSION=0.24.1
-ZIG_VERSION=0.17.1
-# The oldest glibc that Rust's standard library supports. zig links against it, whatever this machine has.
-GLIBC=2.17
 
 fail() {
     echo "$*" >&2
     exit 1
 }
 
-target="$(cargo metadata --format-version 1 --no-deps --locked | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)"
-python_tools="$target/release-tools/maturin-$MATURIN_VERSION-wheel-$WHEEL_VERSION-zigbuild-$ZIGBUILD_VERSION-zig-$ZIG_VERSION"
+python_tools="$target/release-tools/maturin-$MATURIN_VERSION-wheel-$WHEEL_VERSION"
 own_processor=$(uname -m)
 if [ -n "$built" ]; then : "${PROCESSORS:=$own_processor}"; else : "${PROCESSORS:=x86_64 aarch64}"; fi
 files=${files:-$target/release-files}
@@ -44,13 +41,11 @@ check_requirements() {
     done
     for processor in $PROCESSORS; do
         [[ $processor =~ ^(x86_64|aarch64)$ ]] || fail "PROCESSORS has $processor, not x86_64 or aarch64"
-        has_standard_library "$processor-unknown-linux-gnu" || command -v micromamba >/dev/null ||
+        has_standard_library "$processor" || command -v micromamba >/dev/null ||
             fail "Rust lacks the standard library for $processor: run \`rustup target add $processor-unknown-linux-gnu\`, or install micromamba"
     done
     [[ " $PROCESSORS " = *" $own_processor "* ]] || fail "PROCESSORS needs $own_processor, whose program writes the manual pages"
 }
-
-has_standard_library() { [ -d "$(rustc --print target-libdir --target "$1")" ]; }
 
 install_missing_tools() {
     local cargo_deb="$target/release-tools/cargo-deb-$CARGO_DEB_VERSION"
@@ -58,35 +53,18 @@ install_missing_tools() {
     if ! command -v cargo-deb >/dev/null; then
         cargo install --debug --locked --root "$cargo_deb" "cargo-deb@$CARGO_DEB_VERSION"
     fi
-    if [ ! -x "$python_tools/bin/maturin" ]; then
-        python3 -m venv "$python_tools"
-        "$python_tools/bin/python3" -m pip install --quiet --disable-pip-version-check \
-            "maturin==$MATURIN_VERSION" "wheel==$WHEEL_VERSION" "cargo-zigbuild==$ZIGBUILD_VERSION" "ziglang==$ZIG_VERSION"
-    fi
-}
-
-# compile TRIPLE
-compile() {
-    local path=$PATH toolchain="$target/toolchains/$1"
-    if ! has_standard_library "$1"; then
-        # A standard library fits only the compiler of its own version.
-        [ -x "$toolchain/bin/cargo" ] ||
-            micromamba create --yes --quiet --prefix "$toolchain" --override-channels --channel conda-forge "rust-std-$1>=1.89" rust
-        path="$toolchain/bin:$path"
-    fi
-    # Without --package, Cargo unites the features of all default members.
-    PATH="$python_tools/bin:$path" cargo-zigbuild zigbuild --profile dist --locked --package mesita --bin mesita --target "$1.$GLIBC"
+    install_python_tools "$python_tools" maturin "maturin==$MATURIN_VERSION" "wheel==$WHEEL_VERSION"
 }
 
 # build_program PROCESSOR
 build_program() {
-    local triple="$1-unknown-linux-gnu" copy="$work/$1/release/mesita"
+    local copy="$work/$1/release/mesita"
     if [ -n "$built" ] && [ "$1" = "$own_processor" ]; then
         install -D -m 755 "$built" "$copy"
         if [[ "$(readelf --sections --wide "$copy")" = *' .symtab '* ]]; then strip "$copy"; fi
     else
-        compile "$triple"
-        install -D -m 755 "$target/$triple/dist/mesita" "$copy"
+        compile "$1"
+        install -D -m 755 "$(compiled_program "$1")" "$copy"
         [ "$(needed_glibc "$copy")" = "$GLIBC" ] || fail "the program for $1 needs glibc $(needed_glibc "$copy"), not $GLIBC"
     fi
     check_libraries "$copy"

@@ -4,7 +4,7 @@
 # default is built as for the packages.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-[ -n "${MESITA_BIN:-}" ] || cargo build --locked --profile dist -p mesita
-MESITA_TEST_BIN=$(realpath -e "${MESITA_BIN:-${CARGO_TARGET_DIR:-target}/dist/mesita}")
-export MESITA_TEST_BIN
+. scripts/lib/program.sh
+choose_measured_program
+export MESITA_TEST_BIN=$MESITA_BIN
 MESITA_STREAMS=${1:-1000} exec cargo test --locked --test e2e -- --nocapture many_streams::
