@@ -19,7 +19,7 @@ use super::event_loop::Term;
 use super::handle::Handle;
 use crate::core::MasterMetrics;
 
-/// Minimum interval between two measurements of the registry, which must be encoded for that.
+/// Minimum interval between two measurements of the registry, all of which must be read for that.
 const REGISTRY_SIZE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the loop measures during one term.
@@ -157,7 +157,7 @@ impl ProcessMeasurements {
         }
         let view = registry.view();
         // An error is a panic, which has been logged.
-        let bytes = tokio::task::spawn_blocking(move || view.snapshot().len()).await.unwrap_or_default();
+        let bytes = tokio::task::spawn_blocking(move || view.snapshot_len()).await.unwrap_or_default();
         *self.registry_size.lock().unwrap_or_else(PoisonError::into_inner) = Some((now, bytes));
         bytes
     }

@@ -314,6 +314,7 @@ proptest! {
         }
         prop_assert_eq!(&state, &twin);
         prop_assert_eq!(state.snapshot(), twin.snapshot());
+        prop_assert_eq!(state.snapshot_len(), state.snapshot().len());
         prop_assert_eq!(State::restore(&state.snapshot()), Ok(state));
     }
 }

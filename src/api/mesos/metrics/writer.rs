@@ -7,6 +7,10 @@ use super::Timer;
 use super::timer::{PERCENTILES, percentile};
 use crate::v1;
 
+/// Room for the text of a master with many frameworks. Only the written pages cost memory, whereas a text that grows is
+/// copied to new pages each time, and that takes longer than writing it.
+const TEXT_CAPACITY: usize = 8 << 20;
+
 /// A group of metrics that can write themselves.
 pub trait Metrics: Send {
     /// Writes all metrics. The metrics of a family follow each other.
@@ -84,23 +88,25 @@ pub fn millis(duration: Duration) -> f64 {
 /// Writes metrics as the flat JSON object of Mesos' `/metrics/snapshot`.
 #[must_use]
 pub fn to_json(metrics: &dyn Metrics) -> String {
-    format!("{{{}}}", write(metrics, Format::Json).text)
+    let mut text = String::with_capacity(TEXT_CAPACITY);
+    text.push('{');
+    write(metrics, Format::Json, text).text + "}"
 }
 
 /// Writes metrics as the list of the call GET_METRICS.
 #[must_use]
 pub fn to_list(metrics: &dyn Metrics) -> Vec<v1::Metric> {
-    write(metrics, Format::List).list
+    write(metrics, Format::List, String::new()).list
 }
 
 /// Writes metrics in the text format of Prometheus (version 0.0.4).
 #[must_use]
 pub fn to_prometheus(metrics: &dyn Metrics) -> String {
-    write(metrics, Format::Prometheus).text
+    write(metrics, Format::Prometheus, String::with_capacity(TEXT_CAPACITY)).text
 }
 
-fn write(metrics: &dyn Metrics, format: Format) -> Writer {
-    let mut out = Writer { format, text: String::new(), list: Vec::new(), family: String::new() };
+fn write(metrics: &dyn Metrics, format: Format, text: String) -> Writer {
+    let mut out = Writer { format, text, list: Vec::new(), family: String::new() };
     metrics.write(&mut out);
     out
 }
@@ -203,12 +209,14 @@ impl Writer {
         let value = value.into();
         match self.format {
             Format::Json => {
-                self.text.push_str(if self.text.is_empty() { "\"" } else { ",\"" });
+                self.text.push_str(if self.text == "{" { "\"" } else { ",\"" });
                 for part in name {
                     push_escaped(&mut self.text, part);
                 }
                 // Writing to a string cannot fail.
                 let _ = match value {
+                    // Most counts of a framework are zero.
+                    Number::Whole(0) => self.text.write_str("\":0.0"),
                     Number::Whole(number) => write!(self.text, "\":{number}.0"),
                     Number::Real(number) => write!(self.text, "\":{number:?}"),
                 };
@@ -282,7 +290,9 @@ impl Writer {
 
 /// Appends a part of a JSON string.
 fn push_escaped(out: &mut String, text: &str) {
-    if text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
+    let needs_escape = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    // Without an early exit, the compiler checks many bytes at once.
+    if !text.bytes().fold(false, |found, byte| found | needs_escape(byte)) {
         return out.push_str(text);
     }
     let quoted = serde_json::Value::from(text).to_string();

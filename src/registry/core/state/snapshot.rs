@@ -19,20 +19,20 @@ impl State {
     /// Encodes the whole state as protobuf.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
-        use wire::agent::Standing as Wire;
+        let agents = self.agents.values().map(agent_to_wire).collect();
+        wire::Snapshot { agents, ..self.snapshot_without_agents() }.encode_to_vec()
+    }
 
-        let agents = self.agents.values().map(|entry| wire::Agent {
-            agent_info: (*entry.info).clone(),
-            standing: match entry.standing {
-                Standing::Admitted => Wire::Admitted,
-                Standing::Unreachable => Wire::Unreachable,
-                Standing::Gone => Wire::Gone,
-            }
-            .into(),
-            since_ns: entry.since.nanos(),
-            node_id: entry.node.map(NodeId::get),
-            deactivation: entry.deactivation.map(Deactivation::to_wire),
-        });
+    /// The length of [`State::snapshot`]. It copies one agent at a time, because a copy of all is many times that size.
+    #[must_use]
+    pub fn snapshot_len(&self) -> usize {
+        let empty = wire::Snapshot::default().encoded_len();
+        let with_agent = |entry| wire::Snapshot { agents: vec![agent_to_wire(entry)], ..Default::default() };
+        let agents: usize = self.agents.values().map(|entry| with_agent(entry).encoded_len() - empty).sum();
+        self.snapshot_without_agents().encoded_len() + agents
+    }
+
+    fn snapshot_without_agents(&self) -> wire::Snapshot {
         let frameworks = self.frameworks.values().map(|entry| wire::Framework {
             framework_info: (*entry.info).clone(),
             registered_ns: entry.registered.nanos(),
@@ -40,13 +40,13 @@ impl State {
             removed_ns: entry.removed.map(Timestamp::nanos),
         });
         let replacement = self.joining.replacement.as_ref();
-        let snapshot = wire::Snapshot {
+        wire::Snapshot {
             // Masters with an older program must be able to read the snapshot, so its format is not newer than the
             // commands.
             format: self.version,
             command_version: self.version,
             cluster_id: Some(self.cluster_id.clone()),
-            agents: agents.collect(),
+            agents: Vec::new(),
             frameworks: frameworks.collect(),
             service: Some(self.service.encode()),
             masters: self.masters.to_wire(),
@@ -62,8 +62,7 @@ impl State {
             schedule: Some(self.maintenance.schedule().clone())
                 .filter(|schedule| !schedule.windows.is_empty()),
             down_machines: self.maintenance.down().iter().cloned().collect(),
-        };
-        snapshot.encode_to_vec()
+        }
     }
 
     /// Decodes a snapshot of [`State::snapshot`]. Empty bytes are the state before the first command.
@@ -130,6 +129,21 @@ impl State {
                 snapshot.down_machines.into_iter().collect(),
             )),
         })
+    }
+}
+
+fn agent_to_wire(entry: &AgentEntry) -> wire::Agent {
+    let standing = match entry.standing {
+        Standing::Admitted => wire::agent::Standing::Admitted,
+        Standing::Unreachable => wire::agent::Standing::Unreachable,
+        Standing::Gone => wire::agent::Standing::Gone,
+    };
+    wire::Agent {
+        agent_info: (*entry.info).clone(),
+        standing: standing.into(),
+        since_ns: entry.since.nanos(),
+        node_id: entry.node.map(NodeId::get),
+        deactivation: entry.deactivation.map(Deactivation::to_wire),
     }
 }
 
