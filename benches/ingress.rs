@@ -11,7 +11,7 @@
 use std::convert::Infallible;
 use std::io::{BufRead as _, BufReader};
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +66,9 @@ struct Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         // After SIGKILL, the workers of nginx and the task of mesita would stay.
-        signal(&self.process, Signal::SIGTERM);
+        if self.process.try_wait().unwrap().is_none() {
+            signal(&self.process, Signal::SIGTERM);
+        }
         self.process.wait().unwrap();
     }
 }
@@ -302,10 +304,28 @@ fn others(folder: &Path, ports: &[u16], servers: [u16; 2]) -> Vec<Proxy> {
         ("nginx", &["-e", "stderr", "-c", &nginx]),
     ];
     let start = |((name, arguments), port): ((&'static str, &[&str]), &u16)| {
-        let spawn = || command(name, folder).args(arguments).stderr(Stdio::null()).spawn().unwrap();
+        let log = || std::fs::File::create(log_of(folder, name)).unwrap();
+        let spawn = || command(name, folder).args(arguments).stderr(log()).spawn().unwrap();
         on_path(name).then(|| Proxy { name, port: *port, process: spawn() })
     };
     commands.into_iter().zip(ports).filter_map(start).collect()
+}
+
+/// The file with the stderr of a proxy. mesita writes to that of the benchmark.
+fn log_of(folder: &Path, name: &str) -> PathBuf {
+    folder.join(format!("{name}.log"))
+}
+
+/// Waits until a request gets through. Ends the benchmark at once if the proxy has exited.
+async fn wait_until_ready(proxy: &mut Proxy, folder: &Path, certificate: &CertificateDer<'static>) {
+    until(proxy.name, async || {
+        if let Some(status) = proxy.process.try_wait().unwrap() {
+            let log = std::fs::read_to_string(log_of(folder, proxy.name)).unwrap_or_default();
+            panic!("{} has ended with {status}\n{log}", proxy.name);
+        }
+        Sender::connect(proxy.port, certificate, false).await?.get("/h2c").await.then_some(())
+    })
+    .await;
 }
 
 fn nginx_config(folder: &Path, address: &str, server: &str, h2c: &str) -> String {
@@ -381,11 +401,8 @@ fn measure_all() {
         let (server, ports) = ([serve(false).await, serve(true).await], free_ports(4));
         let mut proxies = vec![mesita(folder.path(), ports[3], server)];
         proxies.extend(others(folder.path(), &ports, server));
-        for proxy in &proxies {
-            until(proxy.name, async || {
-                Sender::connect(proxy.port, own.cert.der(), false).await?.get("/h2c").await.then_some(())
-            })
-            .await;
+        for proxy in &mut proxies {
+            wait_until_ready(proxy, folder.path(), own.cert.der()).await;
         }
         header();
         for load in LOADS {

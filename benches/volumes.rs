@@ -149,8 +149,34 @@ fn start_database(folder: &Path) -> (Node, String, PathBuf) {
     (source, name, data)
 }
 
-/// Prints the rows for a backup and a restore of so many files of 256 MiB, which zstd compresses to about half.
+/// The times of a floor and of mesita, and the peak memory of a node in MiB.
+type Round = (Duration, Duration, f64);
+
+/// The medians of both times in seconds, and the highest memory.
+fn summarise(rounds: &[Round]) -> (f64, f64, f64) {
+    let floor = median(rounds.iter().map(|one| one.0).collect());
+    let ours = median(rounds.iter().map(|one| one.1).collect());
+    (floor / 1e3, ours / 1e3, rounds.iter().map(|one| one.2).fold(0.0, f64::max))
+}
+
+/// Prints the rows for a backup and a restore of so many files of 256 MiB.
 fn measure_backup(files: usize) {
+    let (backups, restores): (Vec<_>, Vec<_>) =
+        (0..ROUNDS).map(|_| back_up_and_restore(files).into()).unzip();
+    for (work, rounds) in [("backup", backups), ("restore", restores)] {
+        let (floor, ours, memory) = summarise(&rounds);
+        row(
+            &format!("{work} of {} MiB", files * 256),
+            &format!("tar, zstd and age: {floor:.1} s"),
+            &format!("{ours:.1} s, at most {memory:.0} MiB of memory"),
+            &format!("{:.2}×", floor / ours),
+            "≥ 1.0×",
+        );
+    }
+}
+
+/// A backup and a restore in a new cluster. zstd compresses the files to about half.
+fn back_up_and_restore(files: usize) -> [Round; 2] {
     let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(1));
     let (node, name, data) = start_database(folder.path());
     // Longer than the window of zstd.
@@ -168,10 +194,10 @@ fn measure_backup(files: usize) {
         prepare(&data, Cache::Cold);
         let start = now();
         work();
-        start.elapsed().as_secs_f64()
+        start.elapsed()
     };
     let store = format!("node:source:{}/store", folder.path().display());
-    for (pipe, arguments) in [
+    let works = [
         (
             r#"tar -C "$DATA" -c . | zstd | age -e -i key >floor; sync floor"#,
             &["volume", "backup", &name, "--to", &store][..],
@@ -180,23 +206,19 @@ fn measure_backup(files: usize) {
             "mkdir floor; age -d -i key store/*.age | zstd -d | tar -C floor -xB; sync -f floor",
             &["volume", "restore", &name, "--yes"],
         ),
-    ] {
+    ];
+    let rounds = works.map(|(pipe, arguments)| {
         let floor = timed(&|| shell(pipe));
         shell("rm -r floor");
         let ours = timed(&|| drop(node.run(arguments)));
-        row(
-            &format!("{} of {} MiB", arguments[1], files * 256),
-            &format!("tar, zstd and age: {floor:.1} s"),
-            &format!("{ours:.1} s, at most {:.0} MiB of memory", node.peak_memory()),
-            &format!("{:.2}×", floor / ours),
-            "≥ 1.0×",
-        );
-    }
+        (floor, ours, node.peak_memory())
+    });
     node.run(&["scale", "db", "0"]);
+    rounds
 }
 
 /// The times of `tar` and of a move in a new cluster, and the peak memory of the larger node.
-fn measure(files: usize, kibibytes: usize, cache: Cache) -> (Duration, Duration, f64) {
+fn measure(files: usize, kibibytes: usize, cache: Cache) -> Round {
     let folder = tempfile::tempdir().unwrap();
     let (source, name, data) = start_database(folder.path());
     let token = source.data.join("identity/secrets/join-token-master");
@@ -236,20 +258,16 @@ fn measure_all() {
     let large: &[_] = if is_large { &LARGE_VOLUMES } else { &[] };
     for &(files, kibibytes, cache) in VOLUMES.iter().chain(large) {
         let rounds: Vec<_> = (0..ROUNDS).map(|_| measure(files, kibibytes, cache)).collect();
-        let (floor, ours) = (
-            median(rounds.iter().map(|one| one.0).collect()),
-            median(rounds.iter().map(|one| one.1).collect()),
-        );
+        let (floor, ours, memory) = summarise(&rounds);
         rounds.iter().for_each(|(floor, ours, _)| eprintln!("tar {floor:.1?}, move {ours:.1?}"));
-        let memory = rounds.iter().map(|one| one.2).fold(0.0, f64::max);
         let place = match cache {
             Cache::Warm => "the page cache",
             Cache::Cold => "the disk",
         };
         row(
             &format!("move {} MiB in {files} files from {place}", files * kibibytes / 1024),
-            &format!("tar: {:.1} s", floor / 1e3),
-            &format!("{:.1} s, at most {memory:.0} MiB of memory", ours / 1e3),
+            &format!("tar: {floor:.1} s"),
+            &format!("{ours:.1} s, at most {memory:.0} MiB of memory"),
             &format!("{:.2}×", floor / ours),
             "≥ 0.8×",
         );
