@@ -22,6 +22,10 @@ const DIALOG_STATE: &str = "(() => {
     return dialog.querySelector('.buttons :disabled') ? 'waiting' : dialog.querySelector('form > .problem').textContent;
 })()";
 
+/// Chromium cancels its requests with this error whenever a network device of the machine changes, as one does for each
+/// container of another test.
+const NETWORK_CHANGED: &str = "net::ERR_NETWORK_CHANGED";
+
 /// A browser with one page. Dropping it ends the browser.
 pub(crate) struct Browser {
     child: Child,
@@ -29,8 +33,29 @@ pub(crate) struct Browser {
     messages: mpsc::Receiver<Value>,
     session: Option<String>,
     last_call: u64,
+    last_write: LastWrite,
     // Removed after the browser has ended.
     _profile: TempDir,
+}
+
+/// The page's last request with another method than GET.
+#[derive(Default)]
+struct LastWrite {
+    id: Value,
+    /// Why it got no answer.
+    error: Value,
+}
+
+impl LastWrite {
+    /// Takes an event of the DevTools protocol.
+    fn follow(&mut self, event: &Value) {
+        let (id, details) = (&event["params"]["requestId"], &event["params"]);
+        if event["method"] == "Network.requestWillBeSent" && details["request"]["method"] != "GET" {
+            *self = Self { id: id.clone(), error: Value::Null };
+        } else if event["method"] == "Network.loadingFailed" && *id == self.id {
+            self.error = details["errorText"].clone();
+        }
+    }
 }
 
 impl Drop for Browser {
@@ -63,20 +88,22 @@ impl Browser {
             }
         });
         let input = child.stdin.take().expect("piped");
-        let mut browser = Self { child, input, messages, session: None, last_call: 0, _profile: profile };
+        let last_write = LastWrite::default();
+        let mut browser =
+            Self { child, input, messages, session: None, last_call: 0, last_write, _profile: profile };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         browser.session =
             browser.call("Target.attachToTarget", attach)["sessionId"].as_str().map(str::to_owned);
+        browser.call("Network.enable", json!({}));
         wait_for("the scripts of the page", || browser.load(url).then_some(()));
         Some(browser)
     }
 
-    /// Loads a page anew, and returns whether its scripts have arrived. Chromium cancels its requests whenever a network
-    /// device of the machine changes, as one does for each container of another test.
+    /// Loads a page anew, and returns whether its scripts have arrived in spite of [`NETWORK_CHANGED`].
     fn load(&mut self, url: &str) -> bool {
         self.go_to("about:blank");
-        if self.call("Page.navigate", json!({ "url": url }))["errorText"] == "net::ERR_NETWORK_CHANGED" {
+        if self.call("Page.navigate", json!({ "url": url }))["errorText"] == NETWORK_CHANGED {
             return false;
         }
         // A module runs only once, and a second import has the outcome of the first.
@@ -101,6 +128,7 @@ impl Browser {
                 assert!(answer["error"].is_null(), "{method}: {answer}");
                 return answer["result"].take();
             }
+            self.last_write.follow(&answer);
         }
     }
 
@@ -134,19 +162,21 @@ impl Browser {
         });
     }
 
-    /// Confirms the open dialog, and waits until it has closed. Chromium may cancel the request before it is sent (see
-    /// [`Self::load`]), and then this confirms again. Any other problem fails the test.
+    /// Confirms the open dialog, and waits until it has closed. After [`NETWORK_CHANGED`] it confirms again. Any other
+    /// problem fails the test.
     pub(crate) fn confirm(&mut self) {
         let submit = "document.querySelector('dialog form').requestSubmit()";
         self.evaluate(submit);
         wait_for("the dialog to close", || match self.evaluate(DIALOG_STATE).as_str() {
             Some("closed") => Some(()),
             Some("waiting") => None,
-            Some("the cluster does not answer") => {
+            Some("the cluster does not answer") if self.last_write.error == NETWORK_CHANGED => {
                 self.evaluate(submit);
                 None
             }
-            problem => panic!("the dialog says {problem:?}"),
+            problem => {
+                panic!("the dialog says {problem:?}; the request's error is {}", self.last_write.error)
+            }
         });
     }
 
