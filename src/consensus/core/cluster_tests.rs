@@ -336,30 +336,84 @@ fn the_leader_ends_and_the_next_in_turn_leads_at_once() {
     cluster.assert_all_caught_up();
 }
 
-#[test]
-fn followers_that_split_the_votes_try_again_before_the_election_timeout() {
+/// A cluster whose leader has ended, and its followers in the order of their turns.
+fn without_leader() -> (Cluster, [u64; 2]) {
     let mut cluster = Cluster::new(&[1, 2, 3], 3);
     let leader = cluster.elect();
     cluster.settle();
     cluster.crash(leader);
     let others: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
-    let ring = |cluster: &mut Cluster, id: u64| {
-        let alarm = cluster.nodes.get_mut(&id).and_then(|node| node.alarm.take()).expect("an alarm is set");
-        cluster.handle(id, vec![Input::Alarm { alarm }]);
-    };
-    for id in &others {
-        cluster.handle(*id, vec![Input::Broken { peer: leader, round_trip: Duration::from_micros(300) }]);
+    (cluster, [others[0], others[1]])
+}
+
+impl Cluster {
+    /// Tells a follower that its connection to the leader broke, and lets its turn come.
+    fn take_turn(&mut self, id: u64) {
+        let Role::Follower { leader: Some(peer) } = self.nodes[&id].role else { panic!("it follows nobody") };
+        self.handle(id, vec![Input::Broken { peer, round_trip: Duration::from_micros(300) }]);
+        self.ring(id);
     }
-    // Busy machines take their turns at the same time.
-    others.iter().for_each(|id| ring(&mut cluster, *id));
+
+    fn ring(&mut self, id: u64) {
+        let alarm = self.nodes.get_mut(&id).and_then(|node| node.alarm.take()).expect("an alarm is set");
+        self.handle(id, vec![Input::Alarm { alarm }]);
+    }
+}
+
+#[test]
+fn followers_whose_turns_collide_do_not_split_the_votes() {
+    for order in [[0, 1], [1, 0]] {
+        let (mut cluster, followers) = without_leader();
+        for position in order {
+            cluster.take_turn(followers[position]);
+        }
+        cluster.settle();
+        assert_eq!(cluster.leader(), Some(followers[0]), "without a tick or another alarm");
+        cluster.check();
+    }
+}
+
+#[test]
+fn a_follower_that_notices_late_is_asked_again() {
+    let (mut cluster, [first, second]) = without_leader();
+    cluster.take_turn(first);
+    cluster.settle();
+    assert_eq!(cluster.leader(), None, "the second follower still believes in the leader");
+    cluster.take_turn(second);
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(first));
+}
+
+#[test]
+fn the_longer_log_wins_when_turns_collide() {
+    let mut cluster = Cluster::new(&[1, 2, 3], 3);
+    let leader = cluster.elect();
+    let others: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
+    cluster.cut.insert((leader, others[0]));
+    cluster.propose(leader);
+    cluster.settle();
+    cluster.crash(leader);
+    others.iter().for_each(|id| cluster.take_turn(*id));
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(others[1]));
+    cluster.check();
+}
+
+#[test]
+fn a_candidate_whose_requests_are_lost_gives_way_before_the_election_timeout() {
+    let (mut cluster, [first, second]) = without_leader();
+    cluster.cut.insert((first, second));
+    cluster.take_turn(first);
+    cluster.take_turn(second);
     cluster.settle();
     assert_eq!(cluster.leader(), None);
-    ring(&mut cluster, others[1]);
+    cluster.cut.clear();
+    cluster.ring(second);
     cluster.settle();
-    assert_eq!(cluster.leader(), Some(others[1]), "without a single tick");
-    ring(&mut cluster, others[0]);
+    assert_eq!(cluster.leader(), Some(second), "without a single tick");
+    cluster.ring(first);
     cluster.settle();
-    assert_eq!((cluster.leader(), cluster.nodes[&others[0]].alarm), (Some(others[1]), None));
+    assert_eq!((cluster.leader(), cluster.nodes[&first].alarm), (Some(second), None));
 }
 
 #[test]

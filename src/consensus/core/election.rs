@@ -6,10 +6,14 @@
 //! followers forget the leader immediately, because a follower that knows a leader rejects every candidate for an
 //! election timeout. A follower that still hears the leader keeps it, so a partial network failure deposes no leader.
 //!
-//! On busy machines the turns can still collide. A candidate that has not won then tries again after a short random time.
+//! On busy machines the turns can still collide, and two candidates would grant each other their pre-votes. So the one that
+//! ranks first ignores the other's request, and repeats its own. To raft, that is a lost message. It happens only once, because
+//! this candidate may be unable to win. A candidate that has not won tries again after a short random time.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
+use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, ProgressState, StateRole};
 
 use super::driver::Consensus;
@@ -34,6 +38,8 @@ pub(super) struct EarlyElection {
     round_trip: Duration,
     /// The campaigns so far.
     attempts: u32,
+    /// This member has ignored the request of another candidate.
+    has_insisted: bool,
 }
 
 /// The leader considers the transfer of a snapshot failed after this many ticks.
@@ -102,7 +108,8 @@ impl Consensus {
         let rank = voters.iter().filter(|&voter| voter != peer && voter < id).count();
         let round_trip = round_trip.clamp(MIN_ROUND_TRIP, MAX_ROUND_TRIP);
         let turn = round_trip * 2 * u32::try_from(rank).unwrap_or(u32::MAX);
-        self.early_election = Some(EarlyElection { tick: self.ticks, round_trip, attempts: 0 });
+        self.early_election =
+            Some(EarlyElection { tick: self.ticks, round_trip, attempts: 0, has_insisted: false });
         self.set_alarm(turn, round_trip, effects);
     }
 
@@ -127,6 +134,31 @@ impl Consensus {
             self.set_alarm(pause, pause, effects);
         }
         Ok(())
+    }
+
+    /// Repeats this member's request for pre-votes if `message` is that of a candidate whose turn has collided with its own,
+    /// and who ranks behind it. Returns whether it did; the caller then drops the message.
+    pub(super) fn insist_on_turn(&mut self, message: &Message) -> Result<bool, Fault> {
+        let Some(early) = self.early_election.filter(|early| early.attempts == 1 && !early.has_insisted)
+        else {
+            return Ok(false);
+        };
+        let raft = &self.node.raft;
+        let is_collision = raft.state == StateRole::PreCandidate
+            && message.get_msg_type() == MessageType::MsgRequestPreVote
+            && message.term == raft.term + 1;
+        if !is_collision || !self.is_voter() || self.is_installing() {
+            return Ok(false);
+        }
+        // A candidate with an older log would be rejected.
+        let own_rank = (raft.raft_log.last_term(), raft.raft_log.last_index(), Reverse(raft.id));
+        if own_rank < (message.log_term, message.index, Reverse(message.from)) {
+            return Ok(false);
+        }
+        self.early_election = Some(EarlyElection { has_insisted: true, ..early });
+        // The other one has ignored the first request if it still followed the leader.
+        self.node.campaign()?;
+        Ok(true)
     }
 
     /// Starts an election, unless this member knows a leader.

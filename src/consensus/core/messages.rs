@@ -52,6 +52,9 @@ impl Consensus {
             return Ok(());
         }
         self.check_commit(&message)?;
+        if self.insist_on_turn(&message)? {
+            return Ok(());
+        }
         #[cfg(planted)]
         if planted::has(Bug::VoteTwice) && message.get_msg_type() == MessageType::MsgRequestVote {
             self.node.raft.vote = raft::INVALID_ID;
