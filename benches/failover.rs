@@ -21,7 +21,7 @@ mod support;
 use nodes::{Nodes, client};
 use support::etcd::{Client, Etcd};
 use support::framework::Framework;
-use support::process::{on_path, signal};
+use support::process::{on_path, signal, wait_until_stopped};
 use support::{header, now, quantile, row, runtime, until};
 
 /// How often the leader is lost.
@@ -153,6 +153,10 @@ async fn nodes(parent: &Path, by: Signal) {
         let id = framework.id.clone();
         let start = now();
         signal(&three.nodes[leader].process.0, by);
+        if by == Signal::SIGSTOP {
+            // On a busy machine, its threads go on for a moment, and could still take the subscription.
+            wait_until_stopped(&three.nodes[leader].process.0);
+        }
         let (mut again, name) = (None, format!("/bench-{round}"));
         let offer = async {
             let mut framework = left.subscribe(id).await;

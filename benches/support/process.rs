@@ -5,6 +5,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 /// A process that is killed on drop, so that a failed benchmark leaves nothing behind.
@@ -49,7 +50,17 @@ pub(crate) fn own_cpu_time() -> Duration {
 
 /// Sends a signal to a child process.
 pub(crate) fn signal(child: &Child, signal: Signal) {
-    kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), signal).unwrap();
+    kill(pid_of(child), signal).unwrap();
+}
+
+/// Waits until all threads of a child process have obeyed SIGSTOP.
+pub(crate) fn wait_until_stopped(child: &Child) {
+    let status = waitpid(pid_of(child), Some(WaitPidFlag::WUNTRACED)).unwrap();
+    assert!(matches!(status, WaitStatus::Stopped(..)), "{status:?}");
+}
+
+fn pid_of(child: &Child) -> Pid {
+    Pid::from_raw(i32::try_from(child.id()).unwrap())
 }
 
 /// Ports that were free a moment ago.
