@@ -44,10 +44,9 @@ fn all_formats_have_the_same_values() {
     assert!(!text.contains_key("mesos_master_tasks"));
 }
 
-/// Counts with their names.
-struct Counts(Vec<(String, u64)>);
+struct NamedCounts(Vec<(String, u64)>);
 
-impl Metrics for Counts {
+impl Metrics for NamedCounts {
     fn write(&self, out: &mut Writer) {
         for (name, count) in &self.0 {
             out.mesos_only(&[name], *count);
@@ -58,7 +57,7 @@ impl Metrics for Counts {
 #[test]
 fn json_has_the_numbers_of_mesos_and_no_stray_comma() {
     let json = |counts: &[(&str, u64)]| {
-        to_json(&Counts(counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()))
+        to_json(&NamedCounts(counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()))
     };
     assert_eq!(json(&[]), "{}");
     assert_eq!(json(&[("{", 0)]), r#"{"{":0.0}"#);
@@ -71,7 +70,7 @@ fn a_special_character_stays_text_wherever_it_is_in_a_name() {
         for position in 0..70 {
             let mut name = "a".repeat(70);
             name.insert(position, special);
-            let json = parse_json(&to_json(&Counts(vec![(name.clone(), 1)])));
+            let json = parse_json(&to_json(&NamedCounts(vec![(name.clone(), 1)])));
             assert_eq!(json, BTreeMap::from([(name, 1.0)]));
         }
     }
