@@ -1,5 +1,6 @@
 //! Runs the current program on data directories that earlier versions wrote (`testdata/formats`).
 
+use std::io::Read as _;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
@@ -12,10 +13,13 @@ use mesita_storage::SledStore;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::needs::is_root;
+use crate::docker_engine::{has_engine, request};
+use crate::engine::{Image, engine};
+use crate::harness::needs::{Need, is_root};
 use crate::ingress::{free_address, https};
 use crate::masters::get;
-use crate::nodes::{Node, give_identity};
+use crate::nodes::{Node, cli, give_identity};
+use crate::reaping::ContainerCleanup;
 use crate::support::{Dev, file, program, wait_for};
 
 /// Unpacks a data directory.
@@ -201,6 +205,49 @@ fn a_directory_of_the_eleventh_version_has_its_releases_job_quota_backup_and_cer
     assert_eq!(dev.send("POST", "/v2/apps", &app).0, 201);
     let certificate = stdout_of(&dev, &["secret", "show", "--reveal", "ingress/certificates/notes"]);
     wait_for("a page with the stored certificate", || https(secure, "notes.example", "/", &certificate));
+}
+
+/// The content of a file in an image of the engine.
+fn file_in_image(image: &Image, path: &str) -> Vec<u8> {
+    let config = json!({ "Image": image.name, "Cmd": ["/none"] }).to_string();
+    let container = engine("POST", "/containers/create", config.as_bytes()).1["Id"].clone();
+    let container = format!("/containers/{}", container.as_str().expect("an ID"));
+    let (_, archive) = request("GET", &format!("{container}/archive?path={path}"), b"");
+    engine("DELETE", &container, b"");
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let mut entry = archive.entries().expect("an archive").next().expect("a file").expect("readable");
+    let mut content = Vec::new();
+    entry.read_to_end(&mut content).expect("readable");
+    content
+}
+
+#[test]
+fn a_directory_of_the_thirteenth_version_has_the_layered_image_of_each_release() {
+    if !Need::Docker.check(has_engine()) {
+        return;
+    }
+    let images = ["9e8286d113cf6c2b", "d99a557f69f84b28"];
+    let images = images.map(|pin| Image { name: format!("format-13-notes:mesita-{pin}") });
+    let folder = unpacked("13-images");
+    let data = folder.path().canonicalize().expect("a path");
+    let _cleanup = ContainerCleanup(format!("mesita.owner={}", data.display()));
+    give_identity(&data, NodeId::parse("8d8435e964b41c00").expect("an ID"), Duration::ZERO);
+    let node = Node::start(&data, &["--name", "one"]);
+    let run = |arguments: &[&str]| {
+        let (has_succeeded, output) = cli(&node, arguments);
+        assert!(has_succeeded, "{arguments:?}: {output}");
+    };
+    for (image, page) in images.iter().zip(["second-page\n", "first-page\n"]) {
+        if page.starts_with("first") {
+            run(&["rollback", "-p", "notes"]);
+        }
+        // The image has no program, so the agent only loads it.
+        run(&["scale", "/notes/web=1", "--detach"]);
+        let path = format!("/images/{}/json", image.name);
+        wait_for("the image", || (engine("GET", &path, b"").0 == 200).then_some(()));
+        assert_eq!(file_in_image(image, "/page"), page.as_bytes());
+        assert!(file_in_image(image, "/base") == vec![0; 3_000_000]);
+    }
 }
 
 #[test]
