@@ -29,6 +29,7 @@ pub(crate) async fn start_master(
         scheduler: master.clone(),
         operator: master.clone(),
         workers: None,
+        tags: None,
         ports: None,
         check_secret: |_, _| Ok(()),
     };

@@ -77,11 +77,13 @@ pub enum Bug {
     RestoreReadVolumes,
     /// A schedule removes the archives of other schedules, and those of a volume that was given up.
     ExpireAnyBackup,
+    /// A release does not record the digests of its images, so each node resolves their tags.
+    ForgetDigest,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::AnswerBeforeSync,
         Self::VoteTwice,
         Self::ApplyTwice,
@@ -116,6 +118,7 @@ impl Bug {
         Self::TrustSnapshot,
         Self::RestoreReadVolumes,
         Self::ExpireAnyBackup,
+        Self::ForgetDigest,
     ];
 }
 

@@ -218,7 +218,7 @@ pub(crate) enum Command {
     /// removes all other apps of that group. Without arguments, `export` prints the project of this folder, or all
     /// services in a folder without a compose file; `mesita export /` always prints all.
     Export(Export),
-    /// Manage the images that a cluster of nodes keeps, because no registry has them.
+    /// Manage the images that a cluster of nodes keeps, and its credentials for registries.
     #[command(subcommand)]
     Image(ImageCommand),
     /// List, move, back up, restore and remove the volumes of services.

@@ -116,7 +116,7 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
         Command::Projects => show(projects::projects(global).await?),
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
-        Command::Plan(arguments) => show(Box::pin(plan::plan(&arguments.sources, global)).await?.report()),
+        Command::Plan(arguments) => show(Box::pin(plan::plan(&arguments, global)).await?.report()),
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global)).await,
         Command::Releases(flags) => show(releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {

@@ -20,6 +20,8 @@ pub struct ClientError {
     pub hint: Option<String>,
     /// Whether the cluster's version cannot serve the request, or that of one of its masters. Waiting does not help.
     pub is_unsupported: bool,
+    /// Whether another deployment is changing the same services. The request may succeed after that has finished.
+    pub is_locked: bool,
 }
 
 impl ClientError {
@@ -32,7 +34,13 @@ impl ClientError {
     /// A failure with a specific exit code. The passwords of URLs in the message are hidden.
     #[must_use]
     pub fn with(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: without_passwords(&message.into()), hint: None, is_unsupported: false }
+        Self {
+            exit,
+            message: without_passwords(&message.into()),
+            hint: None,
+            is_unsupported: false,
+            is_locked: false,
+        }
     }
 
     /// A failure with the general exit code 1 and the text of another error.

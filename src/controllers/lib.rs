@@ -33,6 +33,9 @@ pub use operations::{
 };
 pub use plan::plan;
 pub use releases::{
+    AdoptedImage, TagDecision, adopt, decide_tag, deployed_services, kept_image_warning, platform_of,
+};
+pub use releases::{
     InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, container_name,
     contested_port, kept_images, one_off_app, plan_release, project_names, project_status, restored_services,
     stopping_tasks,

@@ -11,15 +11,17 @@ use mesita_api::task_labels::{
     WITH_RESTART, forward_logs, health, host_address, networks, selinux_labels,
 };
 use mesita_api::{jobs, releases};
+use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
 
 use super::ids;
 
 /// The labels that no container depends on. A release that changes only these keeps the containers of a service.
-pub const CLUSTER_ONLY_LABELS: [&str; 9] = [
+pub const CLUSTER_ONLY_LABELS: [&str; 10] = [
     BACKUPS,
     DEPLOY_POLICY,
     jobs::SCHEDULE,
     KEPT_CONTAINER,
+    RELEASE_IMAGE,
     releases::FAILURE_ACTION,
     releases::MONITOR,
     DEPENDS_ON,
@@ -176,6 +178,10 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
             value(DEPLOY_POLICY)
                 .and_then(|text| json_problem::<DeployPolicy>(text))
                 .or_else(|| autoscaling_problem(app)),
+        ),
+        (
+            RELEASE_IMAGE,
+            value(RELEASE_IMAGE).and_then(|text| Some(ReleaseImage::parse(text).err()?.to_string())),
         ),
         (BACKUPS, backups_problem(app)),
         (REPLICA, replica_problem(app)),

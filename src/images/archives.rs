@@ -7,28 +7,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesita_api::ApiError;
-use mesita_api::archives::{ArchiveId, pinned_image};
+use mesita_api::archives::ArchiveId;
 use mesita_api::docker::with_tag;
 use mesita_api::interfaces::archives::{
     ArchivesStatus, DescribeImageRequest, IMAGES_PATH, ImageDescription, ImageStatus, PATH, ReceivedArchive,
 };
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer};
 use mesita_api::marathon::Container;
+use mesita_api::task_labels::PROJECT;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::http::{HttpClient, Reply};
-use mesita_client::{ClientError, Exit, ProgressDisplay, Result};
-use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
+use mesita_client::{ClientError, ProgressDisplay, Result};
+use mesita_docker::engine::{has_same_content, is_podman, remove_older_pins, tag_image};
 use mesita_messages::architectures::{PROCESSORS_PATH, Processor, ProcessorList};
 use mesita_messages::images::{ArchiveList, ImageFile, ImageRecord, MISSING_LAYERS_PATH};
+use mesita_messages::tag_resolution::{
+    ImagesOfRelease, PROJECT_IMAGES_PATH, ResolveRequest, ResolveResponse,
+};
 use mesita_os::file_ranges::FileRanges;
-use mesita_transport::{ArchiveDigest, identify_archive};
+use mesita_transport::identify_archive;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::OnceCell;
 
-use crate::node_platforms::{check_fits, fitting_architectures};
-use crate::saved_image::SavedImage;
+use crate::export::{self, SavedImage, no_copy, not_saved};
+use crate::local_image::LocalImage;
 
 /// Bytes of an archive in one request. Masters take requests of up to 4 MiB.
 const PART_BYTES: usize = 2 << 20;
@@ -57,18 +61,10 @@ pub struct DeployedApp {
     pub labels: BTreeMap<String, String>,
     /// Its image and its mounts.
     pub container: Option<Container>,
-    /// The number of its tasks that run.
-    pub tasks_running: u64,
 }
 
 impl DeployedApp {
-    /// The name of its image, with a tag.
-    #[must_use]
-    pub fn image(&self) -> Option<String> {
-        Some(with_tag(&self.container.as_ref()?.docker.as_ref()?.image))
-    }
-
-    /// A label that its project has given to its containers, such as the id of their image.
+    /// A label that its project has given to its containers, such as their working directory.
     #[must_use]
     pub fn container_label(&self, name: &str) -> Option<String> {
         // Only the cluster writes this label.
@@ -92,23 +88,43 @@ impl ClusterArchives {
         Ok(Some(Self { client, status, sent: Mutex::default(), processors: OnceCell::new() }))
     }
 
-    /// Asks the leading master to describe an image.
+    /// Asks a leading master of version 0.3 to describe an image.
     ///
     /// # Errors
-    /// [`mesita_client::Exit::NotFound`]: it cannot have the image, or runs an earlier version. Otherwise, no node can run the image.
+    /// [`mesita_client::Exit::NotFound`]: it cannot have the image, or runs version 0.2.
     pub(crate) async fn describe(&self, request: &DescribeImageRequest) -> Result<ImageDescription> {
         let reply = self.client.post(IMAGES_PATH, &json!(request)).await?;
         if reply.status() == 405 {
             return Err(ClientError::not_found("it runs an earlier version of mesita; upgrade it"));
         }
-        let description = read(&checked(reply)?)?;
-        if let ImageDescription::Present { image } = &description
-            && let Some(architecture) = image["Architecture"].as_str()
-            && let Some(nodes) = self.processors().await?
-        {
-            check_fits(&request.name, &[architecture.to_owned()].into(), nodes)?;
+        read(&checked(reply)?)
+    }
+
+    /// Has the leading master resolve the tags of a project. `None` if a master runs an earlier version.
+    pub(crate) async fn resolve_tags(
+        &self,
+        project: &str,
+        request: &ResolveRequest,
+    ) -> Result<Option<ResolveResponse>> {
+        let path = format!("{PROJECT_IMAGES_PATH}/{project}");
+        let request = json!(request);
+        let reply = until_a_master_leads(|| self.client.post(&path, &request)).await?;
+        if [404, 405, 501].contains(&reply.status()) {
+            return Ok(None);
         }
-        Ok(description)
+        read(&checked(reply)?).map(Some)
+    }
+
+    /// The image of each service in a release. Empty if the cluster has not recorded them.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn images_of_release(&self, project: &str, number: u64) -> Result<ImagesOfRelease> {
+        let reply = self.client.get(&format!("{PROJECT_IMAGES_PATH}/{project}/releases/{number}")).await?;
+        if reply.status() == 404 {
+            return Ok(ImagesOfRelease::default());
+        }
+        read(&checked(reply)?)
     }
 
     /// The processors of the nodes. `None` if a master runs an earlier version, which records no architectures.
@@ -129,97 +145,52 @@ impl ClusterArchives {
         Ok(Some(list.processors))
     }
 
-    /// The architectures of an image of the local engine. Empty if the engine lacks it, or the masters record none.
-    ///
-    /// # Errors
-    /// No node can run the image, or the engine or the cluster does not answer.
-    pub async fn check_architectures(
-        &self,
-        client: &bollard::Docker,
-        image: &str,
-    ) -> Result<BTreeSet<String>> {
-        match self.processors().await? {
-            Some(nodes) => fitting_architectures(client, image, image, nodes).await,
-            None => Ok(BTreeSet::new()),
-        }
-    }
-
     /// The image to which a user gave this name.
     pub fn image_with_alias(&self, image: &str) -> Option<&ImageStatus> {
         let alias = with_tag(image);
         self.status.images.iter().find(|kept| kept.aliases.contains(&alias))
     }
 
-    /// The apps that the cluster has.
+    /// The apps of a project.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn deployed_apps(&self) -> Result<Vec<DeployedApp>> {
+    pub async fn deployed_apps(&self, project: &str) -> Result<Vec<DeployedApp>> {
         #[derive(Deserialize)]
         struct AppList {
             apps: Vec<DeployedApp>,
         }
-        let listed: AppList = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
-        Ok(listed.apps)
+        let listed: AppList = read(&checked(self.client.get("/v2/apps").await?)?)?;
+        let is_own = |app: &DeployedApp| app.labels.get(PROJECT).is_some_and(|own| own == project);
+        Ok(listed.apps.into_iter().filter(is_own).collect())
     }
 
-    /// Has the leading master pull an image. Returns false if it cannot.
+    /// Gives the masters an image of the local engine under its pinned name, unless they have it.
     ///
     /// # Errors
-    /// The cluster does not answer.
-    pub async fn pull(&self, request: &DescribeImageRequest) -> Result<bool> {
-        loop {
-            // The master holds each answer for a while.
-            match self.describe(request).await {
-                Ok(ImageDescription::Pulling) => {}
-                Ok(ImageDescription::Present { .. }) => return Ok(true),
-                Err(error) if error.exit == Exit::NotFound => return Ok(false),
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Gives the masters an image of the local engine, unless they have it. Returns the name under which every machine has
-    /// exactly this image. With an `id`, it takes that image, even if another build has taken the name since.
-    ///
-    /// # Errors
-    /// The engine does not have the image, no node can run it, or the masters cannot take it.
+    /// The engine does not deliver the image, or the masters cannot take it.
     pub async fn keep_image(
         &self,
-        engine: &Engine,
-        image: &str,
-        id: Option<&str>,
+        client: &bollard::Docker,
+        local: &LocalImage,
         aliases: &[String],
         display: &mut dyn ProgressDisplay,
-    ) -> Result<String> {
-        let client = engine.client().await.map_err(ClientError::new)?;
-        let found = find_image(client, id.unwrap_or(image)).await.map_err(ClientError::new)?;
-        let id = found.and_then(|found| found.id).ok_or_else(|| no_image(image))?;
-        let pinned = pinned_image(image, &id).ok_or_else(|| no_image(image))?;
-        let architectures = match self.processors().await? {
-            Some(nodes) => fitting_architectures(client, image, &id, nodes).await?,
-            None => BTreeSet::new(),
-        };
-        let record = |file: ImageFile| ImageRecord { file, architectures: architectures.clone() };
+    ) -> Result<()> {
+        let image = local.record.name.as_str();
+        let pinned = local.pinned();
         // The archive contains only this name, and tasks on this machine need it, too.
-        tag_image(client, &id, &pinned).await.map_err(ClientError::new)?;
-        let kept = archive_with(&pinned, &self.status.images, &self.sent());
+        tag_image(client, &local.id, pinned).await.map_err(ClientError::new)?;
+        let kept = archive_with(pinned, &self.status.images, &self.sent());
         if let Some(file) = kept
-            && self.record_image(&pinned, &record(file), aliases).await?
+            && self.record_image(local, file, aliases).await?
         {
-            return Ok(pinned);
+            return Ok(());
         }
-        display.set(image, "writing the image to a temporary file");
-        let (file, whole) = save(client, &pinned).await?;
-        let mut saved =
-            SavedImage::divided(Arc::clone(&file), whole).map_err(|error| not_saved(image, error))?;
         for attempt in 1.. {
-            let missing = self.missing_layers(&saved).await?.unwrap_or_else(|| {
-                saved = SavedImage::undivided(Arc::clone(&file), whole);
-                vec![whole]
-            });
-            self.send_all(image, &saved, &missing, display).await?;
-            if self.record_image(&pinned, &record(saved.file.clone()), aliases).await? {
+            let (exported, missing) = Box::pin(self.export(client, local, display)).await?;
+            self.send_all(image, &exported, &missing, display).await?;
+            if self.record_image(local, exported.file.clone(), aliases).await? {
+                self.sent().push((pinned.to_owned(), exported.file));
                 break;
             }
             if attempt == MAX_IMAGE_ATTEMPTS {
@@ -229,12 +200,55 @@ impl ClusterArchives {
             }
         }
         display.set(image, "the cluster keeps the image");
-        self.sent().push((pinned.clone(), saved.file));
         // They only take space on the disk.
-        if let Err(problem) = remove_older_pins(client, &pinned).await {
+        if let Err(problem) = remove_older_pins(client, pinned).await {
             tracing::warn!(%problem, "earlier versions of {image} stay in the Docker engine of this machine");
         }
-        Ok(pinned)
+        Ok(())
+    }
+
+    /// Gets an image out of the engine. Also returns which of its archives to send.
+    async fn export(
+        &self,
+        client: &bollard::Docker,
+        local: &LocalImage,
+        display: &mut dyn ProgressDisplay,
+    ) -> Result<(SavedImage, Vec<ArchiveId>)> {
+        let image = local.record.name.as_str();
+        // Podman does not push to a registry without TLS unless its configuration lists it.
+        if !is_podman().await.map_err(ClientError::of)?
+            && let Some(known) = self.known_layers().await?
+        {
+            display.set(image, "reading the changed layers");
+            match export::by_push(client, local, known).await {
+                Ok(pushed) => {
+                    let missing = self.missing_layers(&pushed).await?;
+                    let missing = missing.unwrap_or_else(|| pushed.archives.keys().copied().collect());
+                    return Ok((pushed, missing));
+                }
+                Err(problem) => {
+                    tracing::info!(%problem, image, "the engine cannot push here, so it saves the image")
+                }
+            }
+        }
+        display.set(image, "writing the image to a temporary file");
+        let (file, whole) = export::by_save(client, local).await?;
+        let saved = SavedImage::divided(Arc::clone(&file), whole).map_err(|error| not_saved(image, error))?;
+        Ok(match self.missing_layers(&saved).await? {
+            Some(missing) => (saved, missing),
+            None => (SavedImage::undivided(file, whole), vec![whole]),
+        })
+    }
+
+    /// The layers that the leading master has. `None` if it runs an earlier version.
+    async fn known_layers(&self) -> Result<Option<BTreeSet<ArchiveId>>> {
+        let reply = until_a_master_leads(|| self.client.get(MISSING_LAYERS_PATH)).await?;
+        // Version 0.2 takes the last word of the path for a malformed ID.
+        if [400, 405, 501].contains(&reply.status()) {
+            return Ok(None);
+        }
+        let known: ArchiveList = read(&checked(reply)?)?;
+        Ok(Some(known.archives.iter().filter_map(|id| ArchiveId::parse(id)).collect()))
     }
 
     /// The archives of an image that the leading master lacks. `None` if the cluster takes images only in one piece.
@@ -280,8 +294,14 @@ impl ClusterArchives {
     }
 
     /// Records an image. Returns false if the leading master does not have its archive.
-    async fn record_image(&self, name: &str, record: &ImageRecord, aliases: &[String]) -> Result<bool> {
-        let image = json!({ "name": name, "archive": record.to_string(), "aliases": aliases });
+    async fn record_image(&self, local: &LocalImage, file: ImageFile, aliases: &[String]) -> Result<bool> {
+        let mut record = ImageRecord { file, architectures: BTreeSet::new() };
+        if self.processors().await?.is_some() {
+            record
+                .architectures
+                .extend(local.record.contents.keys().filter(|name| !name.is_empty()).cloned());
+        }
+        let image = json!({ "name": local.pinned(), "archive": record.to_string(), "aliases": aliases });
         let reply = self.client.put(IMAGES_PATH, &image).await?;
         if reply.status() == 409 {
             return Ok(false);
@@ -368,23 +388,6 @@ fn archive_with(pinned: &str, kept: &[ImageStatus], sent: &[(String, ImageFile)]
     ImageFile::parse(&kept.iter().find(|image| has_same_content(&image.name, pinned))?.archive)
 }
 
-/// The name under which every machine would have exactly this image of the local engine. `None` if the engine does not have
-/// it.
-///
-/// # Errors
-/// The engine does not answer.
-pub async fn local_pin(engine: &Engine, image: &str) -> Result<Option<String>> {
-    let client = engine.client().await.map_err(ClientError::new)?;
-    let found = find_image(client, image).await.map_err(ClientError::new)?;
-    Ok(found.and_then(|found| pinned_image(image, &found.id?)))
-}
-
-/// The error for an image that the local engine does not have.
-pub fn no_image(image: &str) -> ClientError {
-    ClientError::not_found(format!("the Docker engine of this machine has no image {image}"))
-        .hint("`docker images` lists its images")
-}
-
 /// The ID of a file as an archive.
 ///
 /// # Errors
@@ -395,30 +398,10 @@ pub fn archive_of(file: &mut File) -> Result<ArchiveId> {
     archive.ok_or_else(|| ClientError::new("there is nothing to send: the archive is empty"))
 }
 
-/// Writes an image to a temporary file. Also returns the ID of that file.
-async fn save(client: &bollard::Docker, pinned: &str) -> Result<(Arc<File>, ArchiveId)> {
-    let file = tempfile::tempfile().map_err(|error| no_copy(&error))?;
-    let copy = file.try_clone().map_err(|error| no_copy(&error))?;
-    let mut digest = ArchiveDigest::default();
-    save_image(client, pinned, copy, &mut |bytes| digest.update(bytes)).await.map_err(ClientError::new)?;
-    let whole = digest.finish().ok_or_else(|| not_saved(pinned, "it is empty"))?;
-    Ok((Arc::new(file), whole))
-}
-
-fn not_saved(image: &str, problem: impl std::fmt::Display) -> ClientError {
-    ClientError::new(format!("the Docker engine has written no whole copy of {image}: {problem}"))
-        .hint(format!("check that its disk has room, and that `docker save {image}` works"))
-}
-
 fn part_at(content: &FileRanges, offset: u64) -> io::Result<Vec<u8>> {
     let mut rest = content.clone();
     rest.skip(offset);
     rest.next_chunk(PART_BYTES)
-}
-
-fn no_copy(error: &io::Error) -> ClientError {
-    ClientError::new(format!("a temporary file cannot be used: {error}"))
-        .hint("make room in the directory for temporary files, or name another one with TMPDIR")
 }
 
 #[cfg(test)]

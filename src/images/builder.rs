@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU32;
 use mesita_compose::reader::model::{Build, NamedContext};
 use mesita_docker::engine::{EngineError, RegistryLogins, has_named_contexts, is_podman};
 
-use super::build_order::{BuildOrder, Source, arguments};
+use super::build_order::{BuildOrder, Show, Source, arguments};
 use super::error::BuildFailure;
 use super::event::{Events, ImageEvent};
 use super::gaps::{EngineBuilder, Gap, gaps};
@@ -15,7 +15,7 @@ use super::grants::Grants;
 use super::options::{BuilderChoice, ImageOptions};
 use super::output::{BuildOutput, Numbering};
 use super::targets::Targets;
-use super::{buildkit, buildx, podman};
+use super::{buildkit, buildx, context_upload};
 
 /// Builds the images of one command.
 pub(super) struct Builder<'a> {
@@ -87,16 +87,47 @@ impl Builder<'_> {
         let build = &self.with_images_as_contexts(build);
         let platform = build.platforms.first().map(String::as_str);
         let order = BuildOrder { build, names, platform, args: arguments(build), source };
-        let id = if engine == EngineBuilder::Podman {
-            Box::pin(podman::build(&order, self.logins, &mut show)).await?;
-            None
-        } else {
-            let service = if self.targets.len() > 1 { Some(service) } else { None };
-            let output =
-                BuildOutput::new(self.options.is_compose.then_some(Numbering { steps: self.steps, service }));
-            Box::pin(buildkit::build(&order, self.logins, grants, output, &mut show)).await?
-        };
-        Ok(BuiltImage { by: BuiltBy::Engine, id })
+        if engine == EngineBuilder::Podman {
+            Box::pin(context_upload::build(&order, self.logins, &mut show)).await?;
+            return Ok(BuiltImage { by: BuiltBy::Engine, id: None });
+        }
+        let numbered = if self.targets.len() > 1 { Some(service) } else { None };
+        let numbering = Numbering { steps: self.steps, service: numbered };
+        let output = BuildOutput::new(self.options.is_compose.then_some(numbering));
+        match Box::pin(buildkit::build(&order, self.logins, grants, output, &mut show)).await {
+            Err(BuildFailure::NoBuildKit(problem)) => {
+                Box::pin(self.build_without_buildkit(service, &order, &problem, &mut show)).await
+            }
+            built => Ok(BuiltImage { by: BuiltBy::Engine, id: built? }),
+        }
+    }
+
+    /// Builds with an engine that lacks `/grpc` or `/session`. Docker has deprecated both, and socket proxies may block them.
+    async fn build_without_buildkit(
+        &self,
+        service: &str,
+        order: &BuildOrder<'_>,
+        problem: &str,
+        show: Show<'_>,
+    ) -> Result<BuiltImage, BuildFailure> {
+        if self.options.builder != BuilderChoice::Classic && buildx::is_installed().await {
+            match buildx::build(service, &order.names, self.targets, self.options, show).await {
+                Ok(()) => return Ok(BuiltImage { by: BuiltBy::Buildx, id: None }),
+                // An older `docker buildx` needs the same endpoints.
+                Err(failure) => show(failure.to_string()),
+            }
+        }
+        // The classic builder lacks the same features as Podman's.
+        let gaps = self.gaps(order.build, EngineBuilder::Podman);
+        if let Some(gap) = gaps.iter().find(|gap| gap.alternative.is_some()) {
+            let feature = gap.feature.trim_end_matches(" on Podman");
+            return Err(BuildFailure::NoBuildKit(format!(
+                "{problem}, and its classic builder does not support {feature}"
+            )));
+        }
+        show(format!("{problem}; using its classic builder"));
+        context_upload::build(order, self.logins, show).await?;
+        Ok(BuiltImage { by: BuiltBy::Engine, id: None })
     }
 
     /// The gaps of a build. They include those of its contexts, whose images the engine may not have.

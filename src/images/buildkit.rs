@@ -56,8 +56,8 @@ pub(super) async fn build(
 ) -> Result<Option<String>, BuildFailure> {
     let source = &order.source;
     let session = Session::open(&source.key(), source.folders.clone(), logins, grants).await;
-    let session = session.map_err(BuildFailure::of_engine)?;
-    let (mut control, _connection) = connect().await.map_err(BuildFailure::of_engine)?;
+    let session = session?;
+    let (mut control, _connection) = connect().await?;
     let needs_gateway = order.build.extra_hosts.values().flatten().any(|address| address == HOST_GATEWAY);
     let gateway = if needs_gateway { host_gateway(&mut control).await? } else { String::new() };
     let building = solve(control, request(order, &session.id, &gateway)?, output, show);
@@ -66,6 +66,15 @@ pub(super) async fn build(
         built = &mut building => built,
         // The answer says why the engine closed the session.
         () = session.serve() => building.await,
+    }
+}
+
+impl From<ConnectError> for BuildFailure {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::NoBuildKit(_) => Self::NoBuildKit(error.to_string()),
+            ConnectError::Engine(_) | ConnectError::Http(_) => Self::of_engine(error),
+        }
     }
 }
 

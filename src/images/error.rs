@@ -112,6 +112,9 @@ pub enum BuildFailure {
     /// The engine cannot be asked to build.
     #[error("{0}")]
     Engine(String),
+    /// The engine does not offer the endpoints through which mesita reaches BuildKit.
+    #[error("{0}")]
+    NoBuildKit(String),
     /// The image on which the new one is based cannot be pulled.
     #[error(transparent)]
     Base(PullError),
@@ -219,6 +222,7 @@ impl BuildFailure {
                     "Install the package docker-buildx-plugin or docker-buildx, or {alternative}"
                 ));
             }
+            Self::NoBuildKit(_) => "Install the package docker-buildx-plugin or docker-buildx",
             Self::Engine(_) | Self::Base(_) | Self::Step { .. } | Self::Refused(_) => return None,
         };
         Some(text.to_owned())

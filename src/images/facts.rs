@@ -1,6 +1,6 @@
 //! Reads what an image adds to a service from the engine's description.
 
-use bollard::models::{HealthConfig, ImageInspect};
+use bollard::models::{HealthConfig, ImageConfig, ImageInspect};
 use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::model::{ExposedPort, HealthTest, Healthcheck, Protocol};
 
@@ -8,14 +8,18 @@ use mesita_compose::reader::model::{ExposedPort, HealthTest, Healthcheck, Protoc
 const NANOS_PER_MS: u64 = 1_000_000;
 
 pub(super) fn facts(image: ImageInspect) -> ImageFacts {
-    let config = image.config.unwrap_or_default();
+    facts_of(image.id, image.config)
+}
+
+pub(super) fn facts_of(id: Option<String>, config: Option<ImageConfig>) -> ImageFacts {
+    let config = config.unwrap_or_default();
     let ports = config.exposed_ports.unwrap_or_default();
     let mut exposed_ports: Vec<ExposedPort> = ports.iter().filter_map(|port| exposed_port(port)).collect();
     exposed_ports.sort_unstable();
     let mut volumes = config.volumes.unwrap_or_default();
     volumes.sort_unstable();
     ImageFacts {
-        id: image.id.unwrap_or_default(),
+        id: id.unwrap_or_default(),
         healthcheck: config.healthcheck.and_then(healthcheck),
         exposed_ports,
         volumes,

@@ -8,12 +8,15 @@
 //! 3. `builder::build` asks the engine to build one. With Docker, `buildkit::build` does so, and `session::Session::serve`
 //!    answers the engine, which asks for credentials, secrets and files: `context::describe_files` describes the build context
 //!    without what `.dockerignore` excludes, and `transfer::send` sends the files that changed since the last build.
-//!    `output::BuildOutput` turns the engine's reports into lines. Podman has no BuildKit, so `podman::build` sends it the
+//!    `output::BuildOutput` turns the engine's reports into lines. Without BuildKit, as in Podman, `context_upload::build` sends the
 //!    whole context as the archive of `archive::pack`. If `gaps::gaps` finds something that the engine cannot do,
 //!    `buildx::build` runs `docker buildx bake` with the file of `bake::file`.
 //! 4. `facts::facts` reads what the service inherits from its image.
 //!
 //! The caller sees the progress as [`ImageEvent`]s. If it drops the future of [`prepare`], the engine stops its work.
+//!
+//! For a release on nodes, [`for_nodes`] lets the cluster resolve the tags, and [`archives`] sends the images that only this
+//! machine has.
 
 mod archive;
 pub mod archives;
@@ -23,25 +26,26 @@ mod builder;
 mod buildkit;
 mod buildx;
 mod context;
+mod context_upload;
 mod error;
 mod event;
+mod export;
 mod facts;
+pub mod for_nodes;
 mod gaps;
 mod grants;
 mod inputs;
 mod links;
+pub mod local_image;
 mod lookup;
-pub mod node_platforms;
-mod on_cluster;
+mod node_platforms;
 mod options;
 mod output;
 mod patterns;
 mod plan;
-mod podman;
 mod preparation;
 mod proto;
 mod registry;
-mod saved_image;
 mod session;
 mod targets;
 mod transfer;
@@ -54,7 +58,6 @@ pub use inputs::digest_of_files;
 pub use lookup::known;
 use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::model::{PullPolicy, Service};
-pub use on_cluster::described_by_cluster;
 pub use options::{BuildOverrides, BuildPurpose, BuilderChoice, ImageOptions};
 pub use patterns::{PatternError, Patterns};
 pub use preparation::ImageRequest;
@@ -67,12 +70,13 @@ pub use registry::{PullRules, Transfers};
 /// An image is not there and cannot be had, or no engine answers.
 pub async fn prepare(
     request: &ImageRequest<'_>,
+    options: &ImageOptions,
     events: Events<'_>,
 ) -> Result<BTreeMap<String, ImageFacts>, PrepareError> {
-    preparation::run(request, &ImageOptions::default(), true, events).await
+    preparation::run(request, options, true, events).await
 }
 
-/// Builds and pulls the images of services, as [`prepare`] does, but with the options of a command. The engine need not have
+/// Builds and pulls the images of services, as [`prepare`] does, but inspects none. The engine need not have
 /// the images afterwards: `options` can send them elsewhere.
 ///
 /// # Errors

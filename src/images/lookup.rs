@@ -27,7 +27,7 @@ pub async fn known(project: &str, services: &BTreeMap<String, Service>) -> BTree
 }
 
 /// As [`known`], but waits for a slow engine, and passes its errors on. A machine without an engine has no images.
-pub(super) async fn present(
+async fn present(
     project: &str,
     services: &BTreeMap<String, Service>,
 ) -> Result<BTreeMap<String, ImageFacts>, EngineError> {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::deploy_policy::{NodeConstraint, NodeProperty, node_attributes};
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Service;
-use mesita_docker::engine::{find_image, find_image_for};
 use mesita_messages::architectures::{Processor, architecture_of, listed};
 
 /// The label of an image that was built for nodes with another processor. This machine builds its own in its place.
@@ -13,7 +12,7 @@ pub(crate) const BUILT_FOR_NODES: &str = "mesita.built-for-nodes";
 
 /// Lets the services without a `platform` be built for the nodes, if the engine of this machine has another architecture.
 /// Returns the platforms that it has chosen.
-pub fn build_for_nodes(
+pub(crate) fn build_for_nodes(
     services: &mut BTreeMap<String, Service>,
     nodes: &[Processor],
     engine_architecture: &str,
@@ -58,42 +57,11 @@ fn choose<'a>(nodes: &'a [Processor], constraints: &[String], engine_architectur
 
 /// What the user can do if a build for the platform of the nodes fails.
 #[must_use]
-pub fn cross_build_remedy(platforms: &BTreeSet<String>) -> String {
+pub(crate) fn cross_build_remedy(platforms: &BTreeSet<String>) -> String {
     let platforms = listed(platforms);
     format!(
         "no service was changed. The nodes need images for {platforms}, so the base image must exist for that, and `RUN` needs an emulator here (Docker Desktop has one; on Linux, install qemu-user-static). Or deploy from a machine with that processor"
     )
-}
-
-/// The architectures of an image of the local engine. The containerd store can have several under one name; of these, only
-/// those of the nodes matter. `reference` finds the image, and `image` names it for the user.
-///
-/// # Errors
-/// No node can run the image, or the engine does not answer.
-pub(crate) async fn fitting_architectures(
-    client: &bollard::Docker,
-    image: &str,
-    reference: &str,
-    nodes: &[Processor],
-) -> Result<BTreeSet<String>> {
-    let main = find_image(client, reference).await.map_err(ClientError::new)?;
-    let named = main.and_then(|found| found.architecture).filter(|name| is_word(name));
-    let Some(named) = named else { return Ok(BTreeSet::new()) };
-    let mut architectures = BTreeSet::from([architecture_of(&named).to_owned()]);
-    let natives: BTreeSet<String> = nodes.iter().map(|node| node.native.clone()).collect();
-    for other in &natives - &architectures {
-        let found = find_image_for(client, reference, Some(&format!("linux/{other}"))).await;
-        // The containerd store refuses to describe a platform that the image lacks.
-        if found.is_ok_and(|found| found.is_some()) {
-            architectures.insert(other);
-        }
-    }
-    check_fits(image, &architectures, nodes)?;
-    Ok(architectures)
-}
-
-fn is_word(name: &str) -> bool {
-    !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
 }
 
 /// Refuses an image that no node can run.

@@ -15,6 +15,8 @@ pub struct ImageOptions {
     /// numbers, a missing image is looked for in its registry before it is built, and a build lacks nothing that the file
     /// promises it.
     pub is_compose: bool,
+    /// Whether a missing image is looked for in its registry before it is built, even without `is_compose`.
+    pub pulls_before_building: bool,
     /// Whether the events only say what would happen.
     pub is_dry_run: bool,
     /// Maximum number of images at the same time. None for the default.

@@ -147,8 +147,8 @@ impl Preparation<'_> {
         let target = &self.targets[service];
         if !is_forced {
             let is_present = self.has_all(job).await?;
-            let may_pull =
-                self.options.is_compose && target.is_named && target.pull_policy == PullPolicy::Missing;
+            let pulls_first = self.options.is_compose || self.options.pulls_before_building;
+            let may_pull = pulls_first && target.is_named && target.pull_policy == PullPolicy::Missing;
             let is_pulled = (is_pulled_first || may_pull && !is_present) && self.prefer_registry(job).await;
             if is_pulled || is_present {
                 return Ok(None);

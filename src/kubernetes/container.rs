@@ -8,6 +8,7 @@ use mesita_api::docker::{DROPPED_CAPABILITIES, Parameter, with_tag};
 use mesita_api::kept_container::{HOOKS, Hooks};
 use mesita_api::marathon::{EnvValue, PodContainer, PodResources, PullConfig, ResourceLimit, ResourceLimits};
 use mesita_definitions::{CheckedPort, ContainerSpec, HealthCheckSpec, HealthProbe};
+use mesita_messages::release_image::ReleaseImage;
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, literal, push};
@@ -52,7 +53,11 @@ fn of_app(draft: &mut Draft<'_>) -> Value {
     let (spec, app) = (draft.spec, &draft.spec.definition);
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
     let mut container = json!({ "name": draft.output.name(spec.id(), &draft.name, &draft.name) });
-    let image = docker.map(|one| (one.image.as_str(), one.force_pull_image, one.pull_config.as_ref()));
+    let recorded =
+        ReleaseImage::of_app(app).filter(|image| image.digest.is_some()).map(|image| image.display_name());
+    let image = docker.map(|one| {
+        (recorded.as_deref().unwrap_or(&one.image), one.force_pull_image, one.pull_config.as_ref())
+    });
     set_image(draft, &mut container, image);
     match &app.cmd {
         Some(line) => container["command"] = shell(line),

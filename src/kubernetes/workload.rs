@@ -9,6 +9,7 @@ use mesita_api::marathon::UpgradeStrategy;
 use mesita_api::replicas::{REPLICA, TEMPLATES};
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART, SERVICE};
 use mesita_definitions::{AppSpec, KillSelection, RestartPolicy};
+use mesita_messages::release_image::RELEASE_IMAGE;
 use serde_json::{Value, json};
 
 use crate::draft::Draft;
@@ -17,7 +18,7 @@ use crate::syntax::is_label_key;
 use crate::{container, network, scheduling, volumes};
 
 /// The labels of mesita that the conversion reads.
-const CONVERTED_LABELS: [&str; 13] = [
+const CONVERTED_LABELS: [&str; 14] = [
     REPLICA,
     TEMPLATES,
     PROJECT,
@@ -31,6 +32,7 @@ const CONVERTED_LABELS: [&str; 13] = [
     SCHEDULE,
     HOOKS,
     KEPT_CONTAINER,
+    RELEASE_IMAGE,
 ];
 /// How late a CronJob may start that skips missed times, in seconds.
 const LATE_START_SECONDS: u32 = 60;

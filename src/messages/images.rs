@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::architectures::Processor;
 
-/// A POST of an [`ArchiveList`] to this path returns those that the leading master lacks.
+/// A POST of an [`ArchiveList`] to this path returns those that the leading master lacks. A GET returns the layers
+/// that it has.
 pub const MISSING_LAYERS_PATH: &str = "/mesita/v1/archives/layers";
 /// The most layers that are cut out of one image. Further ones stay in its rest. Docker allows about as many.
 pub const MAX_LAYERS: usize = 128;
@@ -85,6 +86,9 @@ pub trait LayersApi: Send + Sync {
         archives: BTreeSet<ArchiveId>,
     ) -> BoxFuture<'_, Result<BTreeSet<ArchiveId>, ApiError>>;
 
+    /// The layers of recorded images that this master has on its disk.
+    fn known_layers(&self) -> BoxFuture<'_, Result<BTreeSet<ArchiveId>, ApiError>>;
+
     /// The processors of the nodes that run tasks.
     ///
     /// # Errors
@@ -149,7 +153,8 @@ impl ImageFile {
         Self::divided(whole, ArchiveId::parse(rest)?, layers)
     }
 
-    /// The ID of the whole file. Clients and agents that know no layers use only this one.
+    /// The ID of the whole file. Clients and agents that know no layers use only this one. For a file that was laid out
+    /// from a push, it has the digest of the rest, so agents of version 0.2 cannot load that file.
     #[must_use]
     pub fn whole(&self) -> ArchiveId {
         self.whole

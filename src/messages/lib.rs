@@ -10,6 +10,7 @@
 //! Components in the process of the framework skip the last two steps: they call [`ServiceStatusApi`].
 //!
 //! [`images`] has the messages about the layers of images, and [`architectures`] those about the processors of nodes.
+//! [`release_image`] records which image a release runs, and [`tag_resolution`] has the messages that find it.
 
 pub mod apps;
 pub mod architectures;
@@ -22,7 +23,10 @@ pub mod listed;
 pub mod operations;
 pub mod pods;
 pub mod queue;
+pub mod registry_logins;
+pub mod release_image;
 pub mod services;
+pub mod tag_resolution;
 pub mod tasks;
 #[cfg(test)]
 mod tests;

@@ -257,6 +257,8 @@ impl RunningMaster {
         let prober = prober(config, proxy.as_ref());
         let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, environment);
         let metrics = metrics(environment, number, &registry, &master, &service);
+        let tags_router =
+            tags(environment, &registry, &master).map(|tags| mesita_server::tags_router(Arc::new(tags)));
         let reports = environment.node_reports.clone();
         let apis = MasterApis {
             registry: registry.clone(),
@@ -282,6 +284,7 @@ impl RunningMaster {
             .merge(start_page_and_faults(&mut jobs, environment))
             .merge(mesita_server::history_router(leading))
             .merge(sessions_router(environment, &registry))
+            .merge(tags_router.unwrap_or_default())
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));
         let router = mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Master(diagnostics));
@@ -377,6 +380,7 @@ fn start_services(
         scheduler: master.clone(),
         operator: master.clone(),
         workers: environment.workers(),
+        tags: tags(environment, registry, master),
         ports: super::port_check::machine_ports(&environment.config),
         #[cfg(feature = "tls")]
         check_secret: mesita_ingress::check_secret,
@@ -385,6 +389,17 @@ fn start_services(
     };
     let (registry, clock, keys) = (registry.clone(), Arc::clone(clock), environment.secret_keys.clone());
     mesita_marathon::run::Handle::start(jobs, registry, master, clock, prober, address, keys)
+}
+
+/// What resolves the image tags of releases. `None` unless this is a node that others can join.
+fn tags(
+    environment: &Environment,
+    registry: &Registry,
+    master: &Arc<mesita_master::run::Handle>,
+) -> Option<mesita_marathon::run::Tags> {
+    environment.config.peers.as_ref()?;
+    let keys = environment.secret_keys.clone();
+    Some(mesita_marathon::run::Tags { registry: registry.clone(), agents: master.clone(), keys })
 }
 
 /// Runs the health checks of the service framework. `proxy` leads them to the tasks of other nodes.

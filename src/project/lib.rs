@@ -17,6 +17,7 @@ pub mod cluster_finder;
 pub mod cluster_search;
 pub mod compose_apps;
 pub mod containers;
+pub mod deploy_queue;
 pub mod deployments;
 pub mod down;
 #[cfg(test)]

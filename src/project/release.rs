@@ -12,16 +12,15 @@ use mesita_api::archives::pin_of;
 use mesita_api::kept_container::{ComposeIdentity, compose_labels};
 use mesita_api::projects::{Apply, Goal, Recreate, ServiceDefinition};
 use mesita_api::task_labels::SERVICE;
-use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
 use mesita_client::{ClientError, Result};
-use mesita_compose::apps::{self, ImageFacts};
+use mesita_compose::apps;
 use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
 use mesita_compose::reader::{Loaded, Project};
 use mesita_docker::engine::{Engine, find_image};
-use mesita_images::archives::ClusterArchives;
-use mesita_images::described_by_cluster;
+use mesita_images::for_nodes::ChosenImages;
+use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
 use mesita_os::host;
 use serde_json::json;
 
@@ -50,8 +49,6 @@ pub struct ReleaseOptions {
     pub recreate_dependencies: Recreate,
     /// Whether new containers get empty volumes where the file gives the volume no name.
     pub renews_volumes: bool,
-    /// Whether images are built although the engine has them.
-    pub rebuilds: bool,
     /// When the release has succeeded.
     pub goal: Goal,
     /// Whether services that the files no longer have are removed.
@@ -66,8 +63,6 @@ pub struct ReleaseOptions {
     pub fits_machine: bool,
     /// Labels of all new containers, such as [`compose_labels::CONFIG_FILES`].
     pub labels: BTreeMap<String, String>,
-    /// The cluster, if it runs on other machines. It knows the images that this machine does not have.
-    pub remote: Option<Target>,
 }
 
 /// The request for the images that this machine has now.
@@ -75,16 +70,24 @@ pub struct ReleaseOptions {
 /// # Errors
 /// A service cannot run as an app, or the engine does not answer.
 pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply> {
-    assemble(loaded, preview_apps(&loaded.project).await?, options).await
+    assemble(loaded, preview_apps(&loaded.project, None).await?, options).await
 }
 
-/// The apps for the images that this machine has now.
-pub(crate) async fn preview_apps(project: &Project) -> Result<Vec<Workload>> {
-    let mut images = mesita_images::known(&project.name, &project.services).await;
+/// The apps for the images that are `chosen` for nodes, or else for those that this machine has now.
+pub(crate) async fn preview_apps(project: &Project, chosen: Option<&ChosenImages>) -> Result<Vec<Workload>> {
+    let mut images = match chosen {
+        Some(chosen) => chosen.facts()?,
+        None => mesita_images::known(&project.name, &project.services).await,
+    };
     images.extend(images_of_volume_owners(project).await);
     let mapping = ProjectState::mapping_options(project)?;
     let mut mapped = apps::apps(project, &images, &mapping).map_err(|found| folder::problems(&found))?;
     mounted_files::preview(project, &mapping, &mut mapped);
+    for (name, app) in project.services.keys().zip(&mut mapped.apps) {
+        if let Some(image) = chosen.and_then(|chosen| chosen.services.get(name)) {
+            image.record.record_in(app);
+        }
+    }
     Ok(mapped.apps.into_iter().map(Workload::from).collect())
 }
 
@@ -99,15 +102,7 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &Releas
     }
     let engine = Engine::default();
     let graph = ServiceGraph::of_project(&loaded.project);
-    let cluster = match &options.remote {
-        Some(target) => ClusterArchives::of(target).await?,
-        None => None,
-    };
-    let remote = match &cluster {
-        Some(cluster) => Box::pin(described_by_cluster(cluster, &loaded.project, false, &|_| {})).await?,
-        None => BTreeMap::new(),
-    };
-    let definitions = apps.into_iter().map(|app| definition(&engine, &remote, loaded, &graph, app, options));
+    let definitions = apps.into_iter().map(|app| definition(&engine, loaded, &graph, app, options));
     let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
     Ok(Apply {
         services: try_join_all(definitions).await?,
@@ -138,11 +133,8 @@ pub(crate) fn set_app_id(definition: &mut ServiceDefinition, id: String) {
 
 /// The part of the request for one service. Its `inputs` stand for what the app only names, such as the content of its image. The
 /// cluster replaces the containers whenever that text changes, so its format must stay the same from version to version.
-///
-/// `remote` has the images that the cluster has described, by service.
 async fn definition(
     engine: &Engine,
-    remote: &BTreeMap<String, ImageFacts>,
     loaded: &Loaded,
     graph: &ServiceGraph,
     mut app: Workload,
@@ -153,10 +145,14 @@ async fn definition(
     let project = &loaded.project;
     let service = project.services.get(&name);
     let changed_at = app.labels_mut().remove(FILES_CHANGED_AT);
-    let image = app.as_app().and_then(docker_of).map_or("", |docker| &docker.image);
-    let image = match remote.get(&name) {
-        Some(facts) if pin_of(image).is_none() => Some(facts.id.clone()),
-        _ => image_id(engine, image).await?,
+    let image = match app.as_app().and_then(ReleaseImage::of_app) {
+        Some(record) => {
+            if record.is_only_for_client {
+                app.labels_mut().remove(RELEASE_IMAGE);
+            }
+            record.id
+        }
+        None => image_id(engine, app.as_app().and_then(docker_of).map_or("", |docker| &docker.image)).await?,
     };
     let mut inputs: Vec<String> = image.iter().cloned().collect();
     for mount in service.iter().flat_map(|service| &service.mounts) {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::kept_container::compose_labels;
-use mesita_api::projects::{Apply, Goal, ProjectChange, Receipt, Recreate};
+use mesita_api::projects::{Apply, Goal, ProjectChange, Receipt, Recreate, ServiceDefinition};
 use mesita_api::task_labels::PROJECT;
 use mesita_api::{backup_policy, jobs, replicas};
 use mesita_client::older_clusters::lacks_field;
@@ -98,6 +98,15 @@ impl Rollout {
                 for warning in &receipt.warnings {
                     reporter.warning(warning);
                 }
+                let is_untouched = |service: &&ServiceDefinition| {
+                    !receipt.changes.contains_key(release::service_name(service))
+                };
+                let untouched = apply
+                    .services
+                    .iter()
+                    .filter(is_untouched)
+                    .map(|one| release::app_id_of(one).to_owned())
+                    .collect();
                 let rolls_back = receipt.monitoring.as_ref().is_some_and(|monitoring| monitoring.rolls_back);
                 let secrets = if rolls_back { replaced } else { ReplacedSecrets::default() };
                 let longest =
@@ -107,7 +116,8 @@ impl Rollout {
                 let release = AwaitedRelease { project, number: receipt.release, monitor };
                 let verdict_counts = monitor.is_some() || apply.min_run_ms.is_some();
                 let release = if verdict_counts { Some(release) } else { None };
-                return Ok(SentApps { change: Change { release, min_run: self.min_run, ..change }, secrets });
+                let change = Change { release, min_run: self.min_run, untouched, ..change };
+                return Ok(SentApps { change, secrets });
             }
         }
         if self.rolls_back || self.monitor.is_some() {
@@ -165,8 +175,7 @@ impl Rollout {
     /// The request for that release.
     async fn request(&self, loaded: &Loaded, client: &ProjectClient, apps: &[Workload]) -> Result<Apply> {
         let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
-        let remote = Some(client.services().target().clone()).filter(super::cluster_search::is_remote);
-        let options = ReleaseOptions { goal: Goal::Settled, labels, remote, ..ReleaseOptions::default() };
+        let options = ReleaseOptions { goal: Goal::Settled, labels, ..ReleaseOptions::default() };
         let mut apply = release::assemble(loaded, apps.to_vec(), &options).await?;
         apply.remove_all_but = self.orphans.kept_services();
         replace_outdated(client, apps, &mut apply).await?;

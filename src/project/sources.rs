@@ -3,7 +3,7 @@
 //! [`Sources::read`] reads all definitions, so that mistakes are reported before anything starts.
 //! [`Definitions::into_apps`] then builds and pulls the images of a compose project, and turns its services into apps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use mesita_client::cluster::target::Target;
@@ -14,11 +14,11 @@ use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::PullPolicy;
-use mesita_compose::reader::{Loaded, Request, read_document};
+use mesita_compose::reader::{Loaded, Request, Warning, read_document};
 use mesita_images::archives::ClusterArchives;
-use mesita_messages::architectures::Processor;
+use mesita_images::for_nodes::{ChosenImages, ImagePolicy};
 
-use super::compose_apps::apps as apps_of_compose;
+use super::compose_apps::{ImageSupply, apps as apps_of_compose, check_early, choose_for_nodes};
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
 use super::selection::select;
@@ -49,8 +49,8 @@ pub struct Definitions {
     pub marathon: Vec<Workload>,
     /// The compose project. Disabled services and those that the user did not choose are not among its services.
     pub compose: Option<Loaded>,
-    /// Whether images are built although the engine has them.
-    pub rebuild: bool,
+    /// What the flags of the command say about images.
+    pub images: ImagePolicy,
     /// The files with the Marathon definitions.
     marathon_files: Vec<PathBuf>,
     /// What happens to services that the compose project no longer has.
@@ -108,7 +108,8 @@ impl Sources {
         } else {
             None
         };
-        Ok(Definitions { marathon, compose, rebuild: self.build, marathon_files, orphans })
+        let images = ImagePolicy { rebuild: self.build, ..ImagePolicy::default() };
+        Ok(Definitions { marathon, compose, images, marathon_files, orphans })
     }
 
     /// The request for the compose project.
@@ -157,18 +158,25 @@ impl Definitions {
         request.services = vec![name.to_owned()];
         let mut loaded = folder::load(&request)?;
         select(&mut loaded.project, &request.services, has_dependencies);
-        Ok(Some(Self::of_compose(loaded, false)))
+        // A one-off task and a new replica run the code of the deployed release.
+        let images = ImagePolicy { prefers_deployed: true, ..ImagePolicy::default() };
+        Ok(Some(Self::of_compose(loaded).with_images(images)))
     }
 
     /// The enabled services of a project that is read already.
-    pub fn of_compose(loaded: Loaded, rebuild: bool) -> Self {
+    pub fn of_compose(loaded: Loaded) -> Self {
         Self {
             marathon: Vec::new(),
             compose: Some(loaded),
-            rebuild,
+            images: ImagePolicy::default(),
             marathon_files: Vec::new(),
             orphans: OrphanPolicy::default(),
         }
+    }
+
+    /// The same definitions with other flags for their images.
+    pub(crate) fn with_images(self, images: ImagePolicy) -> Self {
+        Self { images, ..self }
     }
 
     /// Whether there is nothing to deploy.
@@ -264,7 +272,7 @@ impl Definitions {
     /// Lets [`Definitions::into_apps`] build the images of these services, even if the engine has them, and others only
     /// if the engine does not have them.
     pub(crate) fn build_again(&mut self, services: &BTreeSet<String>) {
-        self.rebuild = false;
+        self.images.rebuild = false;
         for (name, service) in self.compose.iter_mut().flat_map(|loaded| &mut loaded.project.services) {
             if services.contains(name) {
                 service.pull_policy = PullPolicy::Build;
@@ -279,15 +287,40 @@ impl Definitions {
     /// # Errors
     /// The same as those of [`Definitions::into_apps`], or the cluster does not take what the apps need.
     pub(crate) async fn into_apps_for(
-        mut self,
+        self,
         target: Option<&Target>,
         reporter: &dyn Reporter,
     ) -> Result<(Vec<Workload>, ProjectSecrets)> {
-        let archives = match target {
-            Some(target) => ClusterArchives::of(target).await?,
-            None => None,
-        };
-        let (Some(archives), Some(target)) = (&archives, target) else {
+        let nodes = self.choose_images(target, false, reporter).await?;
+        Box::pin(self.into_apps_on(target, nodes, reporter)).await
+    }
+
+    /// The first half of [`Definitions::into_apps_for`]: chooses the images if the cluster consists of nodes.
+    pub(crate) async fn choose_images(
+        &self,
+        target: Option<&Target>,
+        is_preview: bool,
+        reporter: &dyn Reporter,
+    ) -> Result<Option<NodeImages>> {
+        let Some(target) = target else { return Ok(None) };
+        let Some(archives) = ClusterArchives::of(target).await? else { return Ok(None) };
+        let mut nodes = NodeImages { archives, images: ChosenImages::default(), reported: Vec::new() };
+        if let Some(loaded) = &self.compose {
+            nodes.reported = check_early(loaded, reporter)?;
+            nodes.images =
+                choose_for_nodes(&nodes.archives, loaded, &self.images, is_preview, reporter).await?;
+        }
+        Ok(Some(nodes))
+    }
+
+    /// The second half of [`Definitions::into_apps_for`].
+    pub(crate) async fn into_apps_on(
+        mut self,
+        target: Option<&Target>,
+        nodes: Option<NodeImages>,
+        reporter: &dyn Reporter,
+    ) -> Result<(Vec<Workload>, ProjectSecrets)> {
+        let (Some(NodeImages { archives, images, reported }), Some(target)) = (nodes, target) else {
             let mut apps = Box::pin(self.into_apps(reporter)).await?;
             if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {
                 volumes.give_to(&mut apps);
@@ -295,15 +328,13 @@ impl Definitions {
             return Ok((apps, ProjectSecrets::default()));
         };
         let secrets = match &mut self.compose {
-            Some(loaded) => ProjectSecrets::take(&mut loaded.project, archives, target)?,
+            Some(loaded) => ProjectSecrets::take(&mut loaded.project, &archives, target, &images.logins)?,
             None => ProjectSecrets::default(),
         };
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
-        let remote = if cluster_search::is_remote(target) { Some(archives) } else { None };
-        let nodes = archives.processors().await?.unwrap_or_default();
-        let (mut apps, built) = Box::pin(self.apps(remote, nodes, reporter)).await?;
-        let mut shipment =
-            Shipment::new(archives, target, project.as_ref(), reporter).await?.with_built(built);
+        let supply = ImageSupply::Nodes { images: &images, is_remote: cluster_search::is_remote(target) };
+        let mut apps = Box::pin(self.apps(supply, &reported, reporter)).await?;
+        let mut shipment = Shipment::new(&archives, target, project.as_ref(), &images, reporter).await?;
         for app in &mut apps {
             Box::pin(shipment.adapt(app)).await?;
         }
@@ -313,23 +344,25 @@ impl Definitions {
         Ok((apps, secrets))
     }
 
-    /// Prepares the images of a compose project, and returns all apps.
+    /// Prepares the images of a compose project with this machine's engine, and returns all apps.
     ///
     /// # Errors
     /// An image cannot be had, or a service cannot run as an app.
     pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Workload>> {
-        let (apps, _) = self.apps(None, &[], reporter).await?;
-        Ok(apps)
+        let reported = match &self.compose {
+            Some(loaded) => check_early(loaded, reporter)?,
+            None => Vec::new(),
+        };
+        let policy = self.images.clone();
+        self.apps(ImageSupply::Laptop(&policy), &reported, reporter).await
     }
 
-    /// Returns the apps, and the ids of the images that the project builds.
     async fn apps(
         self,
-        remote: Option<&ClusterArchives>,
-        nodes: &[Processor],
+        supply: ImageSupply<'_>,
+        reported: &[Warning],
         reporter: &dyn Reporter,
-    ) -> Result<(Vec<Workload>, BTreeMap<String, String>)> {
-        let mut built = BTreeMap::new();
+    ) -> Result<Vec<Workload>> {
         let mut apps = self.marathon;
         for app in &apps {
             for warning in app_files::warnings(&app.spec()?) {
@@ -337,16 +370,23 @@ impl Definitions {
             }
         }
         if let Some(loaded) = self.compose {
-            let services = apps_of_compose(loaded, self.rebuild, remote, nodes, reporter).await?;
-            apps.extend(services.apps.into_iter().map(Workload::from));
-            built = services.built;
+            let services = apps_of_compose(loaded, supply, reported, reporter).await?;
+            apps.extend(services.into_iter().map(Workload::from));
         }
         let mut ids = BTreeSet::new();
         match apps.iter().find(|app| !ids.insert(app.id())) {
             Some(twin) => Err(ClientError::usage(format!("the app {:?} is defined twice", twin.id()))),
-            None => Ok((apps, built)),
+            None => Ok(apps),
         }
     }
+}
+
+/// The images that are chosen for a cluster of nodes.
+pub(crate) struct NodeImages {
+    archives: ClusterArchives,
+    pub(crate) images: ChosenImages,
+    /// The warnings about the compose file that the user has seen.
+    reported: Vec<Warning>,
 }
 
 /// The error for a command that needs definitions, if there are none. `verb` says what the command does with them.

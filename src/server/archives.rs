@@ -1,13 +1,14 @@
 //! mesita's own API for the archives that the masters keep for the agents, below `/mesita/v1/archives`. Only the leading
 //! master answers it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::from_fn;
-use axum::routing::{get, post, put};
+use axum::routing::{get, put};
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
 use mesita_api::interfaces::archives::{ArchivesApi, IMAGES_PATH, KeepImageRequest, PATH};
@@ -46,7 +47,7 @@ pub fn archives_router(api: Arc<dyn ArchivesApi>) -> Router {
 /// The routes at which a client learns which layers of an image it must send, and for which processors.
 pub fn layers_router(api: Arc<dyn LayersApi>) -> Router {
     Router::new()
-        .route(MISSING_LAYERS_PATH, post(missing_layers))
+        .route(MISSING_LAYERS_PATH, get(known_layers).post(missing_layers))
         .route(PROCESSORS_PATH, get(processors))
         .layer(from_fn(authorize))
         .with_state(api)
@@ -56,14 +57,19 @@ async fn processors(State(api): State<Arc<dyn LayersApi>>) -> Answer {
     answer(api.processors().map(|processors| ProcessorList { processors }), PATH)
 }
 
+async fn known_layers(State(api): State<Arc<dyn LayersApi>>) -> Answer {
+    answer(api.known_layers().await.map(|known| listed(&known)), PATH)
+}
+
+fn listed(archives: &BTreeSet<ArchiveId>) -> ArchiveList {
+    ArchiveList { archives: archives.iter().map(ArchiveId::to_string).collect() }
+}
+
 async fn missing_layers(State(api): State<Arc<dyn LayersApi>>, request: Request) -> Answer {
     let asked: ArchiveList = read_json(request).await?;
     let archives = asked.archives.iter().map(|id| read_id(id)).collect::<Result<_, _>>();
     let missing = api.missing_layers(archives.map_err(Refusal::at(PATH))?).await;
-    answer(
-        missing.map(|missing| ArchiveList { archives: missing.iter().map(ArchiveId::to_string).collect() }),
-        PATH,
-    )
+    answer(missing.map(|missing| listed(&missing)), PATH)
 }
 
 type Api = State<Arc<dyn ArchivesApi>>;

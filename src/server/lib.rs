@@ -41,6 +41,7 @@ mod serve;
 #[cfg(test)]
 mod serve_tests;
 mod sessions;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod tls_api;
@@ -71,6 +72,7 @@ pub use page::Page;
 pub use page::PageLogins;
 pub use serve::{Limits, serve};
 pub use sessions::{backup_files_router, sessions_router};
+pub use tags::tags_router;
 pub use tls_api::{TlsAcceptor, serve_with_tls};
 #[cfg(feature = "tls")]
 pub use to_leader::{ToLeader, forwarding};

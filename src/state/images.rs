@@ -75,6 +75,12 @@ impl Images {
             .unwrap_or_else(|| ImageFile::undivided(whole))
     }
 
+    /// The layers of all images.
+    #[must_use]
+    pub fn layers(&self) -> BTreeSet<ArchiveId> {
+        self.files().flat_map(|file| file.layers()).collect()
+    }
+
     /// The leader has checked each text before it was recorded.
     fn files(&self) -> impl Iterator<Item = ImageFile> {
         self.iter().filter_map(|image| Some(ImageRecord::parse(&image.archive)?.file))

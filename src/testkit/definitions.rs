@@ -233,8 +233,7 @@ async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, Proj
         service.healthcheck.get_or_insert_default().start_interval_ms.get_or_insert(QUICK_INTERVAL_MS);
     }
     let preparing = async {
-        let plan =
-            DeploymentPlan::new(Definitions::of_compose(loaded.clone(), false), None, reporter).await?;
+        let plan = DeploymentPlan::new(Definitions::of_compose(loaded.clone()), None, reporter).await?;
         release::assemble(&loaded, plan.apps, &options).await
     };
     Box::pin(preparing).await.map_err(|error| match error.into() {

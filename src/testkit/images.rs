@@ -95,7 +95,8 @@ impl ImageBuilds {
             // The other events are progress, or failures that the result repeats.
             _ => {}
         };
-        let built = Box::pin(mesita_images::prepare(&request, &show)).await;
+        let built =
+            Box::pin(mesita_images::prepare(&request, &mesita_images::ImageOptions::default(), &show)).await;
         built.map_err(|error| ProjectError::Image(ProjectError::from(error.for_client(true)).to_string()))?;
         for name in self.names.values() {
             if let Err(error) = remove_earlier(client, name).await {

@@ -211,7 +211,7 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
         if is_cluster_gone {
             problems.extend(remove_cluster(&record.data_dir).await);
         }
-        let engine = ProjectContainers { project: record.name.clone(), ..engine.clone() };
+        let engine = engine.of_project(&record.name);
         if let Err(error) = record.remove(&engine).await {
             problems.push(format!("a part of {}, whose test was killed, stays: {error}", record.name));
             continue;
@@ -235,7 +235,7 @@ async fn remove_of_ended_containers(engine: &ProjectContainers) -> Vec<String> {
     let mut problems = Vec::new();
     for project in projects {
         problems.extend(remove_cluster(&project.data_dir).await);
-        let engine = ProjectContainers { project: project.name, ..engine.clone() };
+        let engine = engine.of_project(&project.name);
         if let Err(error) = remove_from(&engine).await {
             problems.push(format!("a part of {}, whose test was killed, stays: {error}", engine.project));
         }

@@ -62,6 +62,7 @@ impl Agent {
         LaunchSpec {
             container_id: format!("{}-{name}", self.id()).into(),
             agent_id: self.id().into(),
+            release_image: None,
             framework_id: "framework".into(),
             executor_id: "group".into(),
             task_id: name.into(),

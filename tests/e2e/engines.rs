@@ -8,7 +8,6 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
-use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of, pull_for, tag_image};
 use mesita_os::netns::RootlessNamespace;
 use nix::errno::Errno;
 use nix::sys::socket::{SockaddrStorage, connect};
@@ -298,25 +297,6 @@ fn an_agent_pulls_the_platform_of_a_task() {
     let (status, answer) = dev.send("POST", "/v2/apps", &app);
     assert_eq!(status, 201, "{answer}");
     wait_for("the pull", || (architecture_of(&image) == OTHER_ARCHITECTURE).then_some(()));
-}
-
-#[test]
-fn only_the_name_under_which_an_image_was_pulled_leads_to_a_registry() {
-    let Some(own) = Image::make() else { return };
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_registry, pulled) = registry_for(OTHER_ARCHITECTURE, folder.path());
-    let (logins, renamed) = (RegistryLogins::in_folder(folder.path()), format!("{}-renamed", own.name));
-    Runtime::new().expect("a runtime").block_on(async {
-        let engine = Engine::default();
-        let client = engine.client().await.expect("an engine");
-        let origin = async |image: &str| origin_of(client, image, &logins).await.expect("an answer");
-        assert_eq!(origin(&pulled.name).await, ImageOrigin::Registry, "the engine does not have it");
-        pull_for(client, &pulled.name, Some(OTHER_ARCHITECTURE), &logins, |_| {}).await.expect("pulled");
-        tag_image(client, &pulled.name, &renamed).await.expect("named");
-        assert_eq!(origin(&pulled.name).await, ImageOrigin::Registry);
-        assert_eq!(origin(&renamed).await, ImageOrigin::Local);
-        assert_ne!(origin(&own.name).await, ImageOrigin::Registry);
-    });
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use mesita_compose::apps::ImageFacts;
 use mesita_compose::reader::{FileError, Files, Request, load};
 use mesita_docker::engine::RegistryLogins;
-use mesita_images::{ImageEvent, ImageRequest, PrepareError, prepare};
+use mesita_images::{ImageEvent, ImageOptions, ImageRequest, PrepareError, prepare};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -87,7 +87,7 @@ impl Project {
         let record = |event: ImageEvent| seen.lock().expect("no panic").push(event);
         let logins = RegistryLogins::in_folder(self.folder.path());
         let request = ImageRequest { project: &self.name, services: &project.services, rebuild, logins };
-        let result = prepare(&request, &record).await;
+        let result = prepare(&request, &ImageOptions::default(), &record).await;
         Prepared { result, events: seen.into_inner().expect("no panic") }
     }
 

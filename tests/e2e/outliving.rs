@@ -66,6 +66,7 @@ impl LauncherFixture {
         ];
         LaunchSpec {
             container_id: name.into(),
+            release_image: None,
             agent_id: "agent".into(),
             framework_id: "framework".into(),
             executor_id: name.into(),

@@ -129,11 +129,7 @@ fn a_deployment_needs_no_engine_on_the_machine_of_its_user() {
 
     // Nothing listens at this port, so the pull fails at once.
     shop.save(&json!({ "services": { "db": { "image": "127.0.0.1:1/absent" } } }));
-    assert_says(
-        without_engine(&["deploy"]),
-        false,
-        "the leading master cannot get the image 127.0.0.1:1/absent",
-    );
+    assert_says(without_engine(&["deploy"]), false, "the cluster cannot get the image 127.0.0.1:1/absent");
     assert_says(without_engine(&["stop"]), true, "stopped db");
     // The node would remove the unused network later, unless it has done so already.
     wait_for("the removal of the network", || {

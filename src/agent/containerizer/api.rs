@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
 use mesita_base::id::{AgentId, ContainerId};
+use mesita_messages::tag_resolution::{ImageCall, ImageReply};
 
 use super::ContainerError;
 use crate::containerizer::{AttachError, Attachment, ContainerStatistics, ExecCommand, ExecError, Session};
@@ -81,6 +82,11 @@ pub trait Containerizer: Send + Sync {
     /// for containerizers without images.
     async fn keep_inputs(&self, _inputs: ReleaseInputs) -> Result<MissingInputs, ContainerError> {
         Ok(MissingInputs::default())
+    }
+
+    /// Answers a call with which the leader resolves a tag. The default is for containerizers without images.
+    async fn call_images(&self, _call: ImageCall) -> Result<ImageReply, ContainerError> {
+        Err(ContainerError::Engine("this agent runs no images".to_owned()))
     }
 
     /// Kills every container at once and waits until all are gone, for at most `timeout`. The agent calls this when

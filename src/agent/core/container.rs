@@ -13,6 +13,7 @@ use mesita_api::task_labels::{NetworkSettings, TaskService};
 use mesita_api::v1;
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 use mesita_base::time::Timestamp;
+use mesita_messages::release_image::ReleaseImage;
 
 /// How a container is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +76,8 @@ pub struct LaunchSpec {
     pub networks: BTreeMap<String, NetworkSettings>,
     /// The service of a compose project that the task belongs to, and the names of the others.
     pub service: Option<TaskService>,
+    /// The image that the release of that service has recorded.
+    pub release_image: Option<Box<ReleaseImage>>,
     /// What the proxy of the node forwards for this service.
     pub forwarding: Forwarding,
     /// The container whose sandbox and network this one shares; `None` for a container of its own.

@@ -10,6 +10,7 @@ use mesita_api::resources::{Resources, Scalar};
 use mesita_api::task_labels::{TaskLabels, grace_seconds};
 use mesita_api::v1;
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
+use mesita_messages::release_image::ReleaseImage;
 
 use super::config::Config;
 use super::container::{ContainerSecrets, LaunchSpec, SharedDirectory, TerminalSize, UNLIMITED};
@@ -224,6 +225,7 @@ pub(super) fn base(
         host_addresses: BTreeMap::new(),
         networks: BTreeMap::new(),
         service: None,
+        release_image: None,
         parent: None,
         mounts: Vec::new(),
         terminal,
@@ -272,6 +274,7 @@ fn with_task(config: &Config, spec: LaunchSpec, info: &v1::TaskInfo) -> LaunchSp
         host_addresses: labels.host_addresses,
         networks: labels.networks,
         service: labels.service,
+        release_image: ReleaseImage::of_task(info).map(Box::new),
         keeps_logs: labels.keeps_logs,
         volume_claims: labels.volume_claims,
         grace_seconds: grace_seconds(info),

@@ -6,6 +6,7 @@ use mesita_api::agent_protocol::{AgentAnswer, AgentCall, FromAgent, from_agent};
 use mesita_api::interfaces::answer;
 use mesita_api::release_inputs::InputsCall;
 use mesita_api::v1::agent;
+use mesita_messages::tag_resolution::ImageCallEnvelope;
 use prost::Message as _;
 use tokio::sync::mpsc;
 
@@ -35,6 +36,10 @@ async fn outcome(handle: &Handle, asked: &AgentCall) -> Result<Vec<u8>, ApiError
         let call: InputsCall = serde_json::from_str(request).map_err(invalid)?;
         if let Some(inputs) = call.release_inputs {
             return serde_json::to_vec(&handle.keep_inputs(inputs).await?).map_err(invalid);
+        }
+        let envelope: ImageCallEnvelope = serde_json::from_str(request).map_err(invalid)?;
+        if let Some(call) = envelope.image_call {
+            return serde_json::to_vec(&handle.call_images(call).await?).map_err(invalid);
         }
         let pruned = handle.prune(serde_json::from_str(request).map_err(invalid)?).await?;
         return serde_json::to_vec(&pruned).map_err(invalid);

@@ -21,6 +21,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::spawn::BackgroundJobs;
 use mesita_base::time::{Clock as _, Timestamp};
+use mesita_messages::tag_resolution::{ImageCall, ImageReply};
 use mesita_storage::Store;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -173,6 +174,12 @@ impl Handle {
             return Ok(MissingInputs::default());
         };
         containerizer.keep_inputs(inputs).await.map_err(|error| ApiError::Conflict(error.to_string()))
+    }
+
+    /// See [`Containerizer::call_images`].
+    pub(super) async fn call_images(&self, call: ImageCall) -> Result<ImageReply, ApiError> {
+        let containerizer = self.shared.containerizer(Kind::Docker)?;
+        containerizer.call_images(call).await.map_err(|error| ApiError::Conflict(error.to_string()))
     }
 
     /// Removes a volume of the Docker engine ([`Containerizer::remove_volume`]).

@@ -28,7 +28,7 @@ pub struct ReleaseInputs {
     /// The images that the agent gets into its engine.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub preloads: BTreeSet<WantedImage>,
-    /// The values of the secrets that `preloads` name.
+    /// Credentials for registries: by the secret that one of `preloads` names, or by the name of an image in `needed`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub logins: BTreeMap<String, SecretValue>,
 }

@@ -7,12 +7,14 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit, Result};
 use mesita_project::app_files;
 use mesita_project::apply::{self, DeploymentPlan};
+use mesita_project::deploy_queue::DeployQueue;
 use mesita_project::sources::no_definitions;
 use serde_json::json;
 
 use super::plan;
 use crate::interaction::signals;
 use crate::options::global::Global;
+use crate::options::images::ImageArgs;
 use crate::options::sources::SourceArgs;
 use crate::output::Report;
 
@@ -21,6 +23,11 @@ use crate::output::Report;
 pub(crate) struct Deploy {
     #[command(flatten)]
     pub(crate) sources: SourceArgs,
+    #[command(flatten)]
+    images: ImageArgs,
+    /// Wait for a release of the project that is in progress, instead of failing. --timeout limits that wait separately.
+    #[arg(long, conflicts_with = "force")]
+    queue: bool,
     /// Replace running deployments of the same services.
     #[arg(long)]
     pub(crate) force: bool,
@@ -40,7 +47,8 @@ pub(crate) struct Deploy {
     /// Time for which changed services must stay healthy before the release succeeds. With --rollback, 10s by default.
     #[arg(long, value_name = "DURATION", value_parser = mesita_api::config::duration::parse)]
     pub(crate) monitor: Option<std::time::Duration>,
-    /// Maximum time to wait, without the time in which old instances use their stop_grace_period. After it, a monitored release fails.
+    /// Maximum time to wait for registries, and then for the services, without the time in which old instances use their
+    /// stop_grace_period. After it, a monitored release fails.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: std::time::Duration,
 }
@@ -51,7 +59,8 @@ pub(crate) struct Deploy {
 /// The definitions have mistakes, another owner runs one of the services, or the deployment fails.
 pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
     let printer = global.printer();
-    let definitions = arguments.sources.to_sources().read()?;
+    let mut definitions = arguments.sources.to_sources().read()?;
+    arguments.images.apply(&mut definitions.images, arguments.timeout);
     if definitions.is_empty() {
         return Err(no_definitions(if arguments.dry_run { "plan" } else { "deploy" }));
     }
@@ -67,14 +76,34 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
         Box::pin(apply::running_cluster(&definitions, arguments.timeout, &global.cluster, &printer)).await?;
     // An app of Marathon counts as deployed as soon as it runs.
     let min_run = if definitions.are_compose() { apply::MIN_RUN_TIME } else { Duration::ZERO };
-    let mut plan = DeploymentPlan::new(definitions, Some(&target), &printer).await?;
-    plan.rollout.rolls_back = arguments.rollback;
-    plan.rollout.monitor = arguments.monitor;
-    plan.rollout.min_run = min_run;
-    plan::take_routes(&mut plan.apps, route_source);
     let services = MarathonClient::new(&target)?;
-    let sent = plan.send(&services, arguments.force, arguments.timeout, &printer).await?;
-    let (ids, change) = (app_files::ids(&plan.apps), &sent.change);
+    let mut queue = DeployQueue::new(&definitions, &target, arguments.timeout)?;
+    let (ids, sent) = loop {
+        if arguments.queue {
+            queue.wait_for_turn(&printer).await?;
+        }
+        // Tags are resolved only now, because the release before this one may have changed the images.
+        let mut plan = DeploymentPlan::new(definitions.clone(), Some(&target), &printer).await?;
+        plan.rollout.rolls_back = arguments.rollback;
+        plan.rollout.monitor = arguments.monitor;
+        plan.rollout.min_run = min_run;
+        plan::take_routes(&mut plan.apps, route_source);
+        match plan.send(&services, arguments.force, arguments.timeout, &printer).await {
+            Ok(sent) => break (app_files::ids(&plan.apps), sent),
+            Err(error) if error.is_locked && arguments.queue => queue.note_rejection(error)?,
+            Err(error) if error.is_locked => {
+                let hint = error
+                    .hint
+                    .iter()
+                    .map(String::as_str)
+                    .chain(["`mesita deploy --queue` waits for its turn"]);
+                let hint = Vec::from_iter(hint).join("; ");
+                return Err(error.hint(hint));
+            }
+            Err(error) => return Err(error),
+        }
+    };
+    let change = &sent.change;
     let unchanged = services.unchanged(change).await?;
     if !arguments.detach {
         let mut interrupt = signals::Interrupt::install()?;

@@ -56,7 +56,7 @@ pub(crate) async fn dev(arguments: Dev, settings: &Settings, global: &Global) ->
     let (sources, read) = (arguments.sources.to_sources(), ReadFiles::default());
     let mut definitions = sources.read_and_note(&read)?;
     // Files may have changed since the image was built, while nothing followed them.
-    definitions.rebuild |= arguments.watch;
+    definitions.images.rebuild |= arguments.watch;
     // Begin early: files can change while images are built.
     let watch = arguments.watch.then(|| Watch::start(sources, read, &definitions)).transpose()?;
     if let Some(address) = arguments.peer_addr {

@@ -1,4 +1,4 @@
-//! `mesita image`: manages the images that a cluster of nodes keeps.
+//! `mesita image`: manages the images that a cluster of nodes keeps, and its credentials for registries.
 
 use clap::Subcommand;
 use mesita_api::archives::ArchiveId;
@@ -8,9 +8,11 @@ use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Reporter as _, Result};
 use mesita_docker::engine::Engine;
-use mesita_images::archives::{ClusterArchives, local_pin, no_image};
+use mesita_images::archives::ClusterArchives;
+use mesita_images::local_image::LocalImage;
 use serde_json::json;
 
+use super::image_login::{self, Login, LoginTarget};
 use crate::output::{Printer, Report, Table, ago, now};
 
 /// Subcommands of `image`.
@@ -33,12 +35,21 @@ pub(crate) enum ImageCommand {
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
+    /// Store credentials for a private registry in the cluster, so that no node needs `docker login`.
+    ///
+    /// They are encrypted like secrets, and apply to the project of the current directory. Without --username, the
+    /// command copies the credentials that `docker login` has stored on this machine.
+    Login(Login),
+    /// Remove the credentials for a registry from the cluster, including those of `deploy --with-registry-auth`.
+    Logout(LoginTarget),
 }
 
 /// Runs a subcommand of `mesita image`.
 pub(crate) async fn image(command: ImageCommand, target: &Target, printer: Printer) -> Result<Report> {
     let archives = ClusterArchives::of(target).await?;
     match command {
+        ImageCommand::Login(arguments) => image_login::login(arguments, target).await,
+        ImageCommand::Logout(arguments) => image_login::logout(&arguments, target).await,
         ImageCommand::Load { images } => load(archives.as_ref(), images, printer).await,
         ImageCommand::Ls => {
             let images = archives.map(|archives| archives.status.images).unwrap_or_default();
@@ -69,16 +80,16 @@ async fn load(archives: Option<&ClusterArchives>, images: Vec<String>, printer: 
     let (mut lines, mut loaded) = (Vec::new(), Vec::new());
     for name in &images {
         check_image(name).map_err(ClientError::usage)?;
-        let pinned = match archives {
-            Some(archives) => {
-                let aliases = std::slice::from_ref(name);
-                Some(archives.keep_image(&engine, name, None, aliases, &mut *display).await?)
-            }
-            None => {
-                local_pin(&engine, name).await?.ok_or_else(|| no_image(name))?;
-                None
-            }
+        let client = engine.client().await.map_err(ClientError::of)?;
+        let nodes = match archives {
+            Some(archives) => archives.processors().await?.unwrap_or_default(),
+            None => &[],
         };
+        let local = LocalImage::read(client, name, name, None, nodes).await?;
+        if let Some(archives) = archives {
+            Box::pin(archives.keep_image(client, &local, std::slice::from_ref(name), &mut *display)).await?;
+        }
+        let pinned = archives.map(|_| local.pinned());
         lines.push(match &pinned {
             Some(pinned) => format!("every machine has {name} now, also as {pinned}"),
             None => format!("the cluster has one machine, and uses {name} from its Docker engine"),

@@ -22,6 +22,7 @@ pub(crate) mod explore;
 pub(crate) mod export;
 pub(crate) mod fault;
 pub(crate) mod image;
+mod image_login;
 pub(crate) mod import;
 pub(crate) mod job;
 pub(crate) mod logs;

@@ -1,10 +1,14 @@
 //! `mesita releases`: lists the releases of a project, or shows one.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use mesita_api::projects::{Release, ServiceAction, ServiceChange, Verdict};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Result};
+use mesita_images::archives::ClusterArchives;
+use mesita_messages::release_image::with_short_digests;
 use serde_json::json;
 
 use crate::output::{Report, Table, ago, now, plain};
@@ -15,7 +19,7 @@ const MAX_LIST_WIDTH: usize = 160;
 /// Arguments of `releases`.
 #[derive(Debug, Args)]
 pub(crate) struct Releases {
-    /// Show this release with all its changes, and why it has failed.
+    /// Show this release with all its changes, the digests of its images, and why it has failed.
     #[arg(value_name = "NUMBER")]
     number: Option<u64>,
     /// Also list starts, stops, one-off tasks, and deployments that changed nothing.
@@ -32,7 +36,12 @@ pub(crate) async fn releases(arguments: &Releases, target: &Target) -> Result<Re
     if let Some(number) = arguments.number {
         let found = releases.iter().find(|release| release.number == number);
         let hint = "`mesita releases --all` lists those that it remembers";
-        return found.map(details).ok_or_else(|| absent(format!("release {number} of {project}")).hint(hint));
+        let found = found.ok_or_else(|| absent(format!("release {number} of {project}")).hint(hint))?;
+        let images = match ClusterArchives::of(target).await? {
+            Some(archives) => archives.images_of_release(project, number).await?.images,
+            None => BTreeMap::new(),
+        };
+        return Ok(details(found, &images));
     }
     releases.retain(|release| arguments.all || release.is_deployment);
     releases.reverse();
@@ -47,7 +56,7 @@ pub(crate) async fn releases(arguments: &Releases, target: &Target) -> Result<Re
             release.author.clone(),
             result(release),
             restorable.to_owned(),
-            summary(release),
+            with_short_digests(&summary(release)),
         ]);
     }
     let ids = releases.iter().map(|release| release.number.to_string()).collect();
@@ -55,7 +64,7 @@ pub(crate) async fn releases(arguments: &Releases, target: &Target) -> Result<Re
     Ok(Report::table("releases", rows, &table.fitted_to(MAX_LIST_WIDTH), ids))
 }
 
-fn details(release: &Release) -> Report {
+fn details(release: &Release, images: &BTreeMap<String, String>) -> Report {
     let mut lines = vec![
         format!("release {}: {}", release.number, result(release)),
         format!("time: {}", release.time),
@@ -66,8 +75,12 @@ fn details(release: &Release) -> Report {
         lines.push(format!("failure: {failure}"));
     }
     lines.extend(release.changes.iter().map(|(name, change)| format!("  {}", change_text(name, change))));
+    if !images.is_empty() {
+        lines.push("images:".to_owned());
+        lines.extend(images.iter().map(|(service, image)| format!("  {service}: {image}")));
+    }
     let lines = lines.iter().map(|line| plain(line)).collect();
-    let json = json!({ "schema": 1, "release": release });
+    let json = json!({ "schema": 1, "release": release, "images": images });
     Report::new(json, lines, vec![release.number.to_string()])
 }
 

@@ -38,7 +38,8 @@ pub(crate) struct Up {
 /// Starts or updates the project.
 pub(crate) async fn up(arguments: Up, settings: &Settings, global: &Global) -> Result<Exit> {
     // Report mistakes in the files before anything starts.
-    let definitions = arguments.sources.to_sources().read()?;
+    let mut definitions = arguments.sources.to_sources().read()?;
+    definitions.images.timeout = Some(arguments.timeout);
     let (project, timeout) = (definitions.project()?, arguments.timeout);
     let data_dir = match arguments.detach {
         true => ProjectState::of(project.clone()).ok().map(|state| state.data_dir()),

@@ -9,6 +9,7 @@ use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::marathon::{App, Container, Detail, HealthCheck, Parameter};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART};
 use mesita_definitions::{AppSpec, CLUSTER_ONLY_LABELS, SERVICE_PORTS, contested_data, shared_address};
+use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage, with_short_digests};
 use serde_json::{Value, json};
 
 use super::summary::ServiceSummary;
@@ -44,6 +45,12 @@ impl FieldChange {
     pub(crate) fn of_rebuilt_image(name: &str) -> Self {
         let new = Some(format!("{name}, built again"));
         Self::new("image".to_owned(), Some(name.to_owned()), new)
+    }
+
+    /// The definition is the same, but its tag means another image.
+    pub(crate) fn of_moved_tag(old: &ReleaseImage, new: &ReleaseImage) -> Self {
+        let [old, new] = [old, new].map(|image| Some(with_short_digests(&image.display_name())));
+        Self::new("image".to_owned(), old, new)
     }
 
     /// The definition is the same, but a secret or config has another content.
@@ -118,6 +125,10 @@ fn differing_parts(old: &str, new: &str) -> (String, String) {
 pub(crate) fn compare(old: &App, new: &App) -> Vec<FieldChange> {
     // The replicas that come or go show a change of their number.
     let [mut old, mut new] = [old, new].map(|app| AppSpec::new(app.clone()).without_replica_count());
+    // `FieldChange::of_moved_tag` shows what this label means.
+    for app in [&mut old, &mut new] {
+        app.labels.remove(RELEASE_IMAGE);
+    }
     let mut changes = changed_fields(&old, &new);
     // A release keeps the containers where `/v2` would replace them.
     if new.labels.contains_key(PROJECT) {

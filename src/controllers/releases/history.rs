@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::jobs::SCHEDULE;
-use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::kept_container::{KEPT_CONTAINER, compose_labels};
 use mesita_api::marathon::App;
 use mesita_api::projects::{Goal, ServiceAction, ServiceChange, Verdict};
 use mesita_definitions::AppSpec;
+use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
 use mesita_state::{Operation, ReleaseRecord, shown_release};
 use serde_json::{Value, json};
 
@@ -44,6 +45,8 @@ impl ReleaseDraft<'_> {
                     let change = if is_paused_job(after) { "schedule paused" } else { "schedule resumed" };
                     found.push(change.to_owned());
                 }
+            } else if let Some(image) = after.and_then(|app| ReleaseImage::of_app(&app.definition)) {
+                found.push(format!("image {}", image.display_name()));
             }
             let mut action = *action;
             if action == ServiceAction::Recreate && after.is_some_and(|app| self.keeps_all_instances(app)) {
@@ -95,10 +98,9 @@ impl ReleaseDraft<'_> {
 /// their names appear.
 pub(super) fn differences(before: &AppSpec, after: &AppSpec) -> Vec<String> {
     let mut found = Vec::new();
-    let image = |app: &AppSpec| app.images().next().unwrap_or("none").to_owned();
     let inputs = |app: &AppSpec| app.kept.as_ref().map(|kept| kept.inputs_hash.clone());
-    if image(before) != image(after) {
-        found.push(format!("image {} to {}", image(before), image(after)));
+    if has_other_image(before, after) {
+        found.push(format!("image {} to {}", shown_image(before), shown_image(after)));
     } else if let (Some(old), Some(new)) = (inputs(before), inputs(after))
         && old != new
     {
@@ -129,11 +131,26 @@ pub(super) fn differences(before: &AppSpec, after: &AppSpec) -> Vec<String> {
     found
 }
 
+fn has_other_image(before: &AppSpec, after: &AppSpec) -> bool {
+    let id = |app: &AppSpec| app.kept.as_ref()?.identity.labels.get(compose_labels::IMAGE).cloned();
+    let is_recorded = ReleaseImage::of_app(&after.definition).is_some();
+    before.images().next() != after.images().next() || is_recorded && id(before) != id(after)
+}
+
+/// The image of a service, with its digest if the release has recorded one.
+fn shown_image(app: &AppSpec) -> String {
+    match ReleaseImage::of_app(&app.definition) {
+        Some(image) => image.display_name(),
+        None => app.images().next().unwrap_or("none").to_owned(),
+    }
+}
+
 /// A definition without what [`differences`] compares itself, and without what only the cluster sets. It is JSON because
 /// the differences are named by the keys that users write.
 fn comparable(app: &App) -> Value {
     let mut app = App { instances: 0, generated_ports: Vec::new(), ..app.clone() };
     app.labels.remove(KEPT_CONTAINER);
+    app.labels.remove(RELEASE_IMAGE);
     for one in app.container.iter_mut().flat_map(|container| &mut container.docker) {
         one.image.clear();
     }

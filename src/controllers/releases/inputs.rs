@@ -10,6 +10,7 @@ use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage, c
 use mesita_api::projects::{Receipt, ServiceAction};
 use mesita_api::release_inputs::ServiceInputs;
 use mesita_definitions::{AppSpec, writes_to_host};
+use mesita_messages::release_image::ReleaseImage;
 use mesita_state::{ReleaseRecord, State};
 use serde::Deserialize;
 
@@ -75,14 +76,15 @@ fn image_in_labels(definition: &[u8]) -> Option<String> {
     kept.identity.labels.get(compose_labels::IMAGE).cloned()
 }
 
-/// The image to which a service returns with its definition from the release `number`.
+/// The image to which a service returns with its definition from the release `number`. `None` if the definition
+/// has a [`ReleaseImage`], as on nodes.
 pub(super) fn restored_image(
     state: &State,
     project: &str,
     number: u64,
     app: &AppSpec,
 ) -> Option<RestoredImage> {
-    let (name, id) = recorded_image(app)?;
+    let (name, id) = recorded_image(app).filter(|_| ReleaseImage::of_app(&app.definition).is_none())?;
     // The present definition may be a rollback itself, and so say nothing about what the name means now.
     let later = state.projects().restorable(project).rev().take_while(|release| release.number > number);
     let replaced_id = later.flat_map(services_of).find_map(|other| {
@@ -112,15 +114,27 @@ pub fn restored_services(
         }
         let volumes = app.definition.container.iter().flat_map(|container| &container.volumes);
         let paths = volumes.filter_map(|volume| volume.host_path.clone());
-        let inputs = ServiceInputs {
-            image: image.to_owned(),
-            restored: restored_image(state, project, release.number, &app),
-            snapshots: paths.filter(|path| SnapshotPath::parse(path).is_some()).collect(),
+        let snapshots = paths.filter(|path| SnapshotPath::parse(path).is_some()).collect();
+        let inputs = match ReleaseImage::of_app(&app.definition) {
+            Some(recorded) => {
+                ServiceInputs { image: recorded.source(), restored: second_name(&recorded), snapshots }
+            }
+            None => {
+                let restored = restored_image(state, project, release.number, &app);
+                ServiceInputs { image: image.to_owned(), restored, snapshots }
+            }
         };
         let agent_ids = possible_agents(state, project, &app);
         restored.insert(name_of(&app).to_owned(), RestoredService { inputs, agent_ids });
     }
     restored
+}
+
+/// Lets an agent find a recorded image by its ID. A digest or a pinned name can stand in for that, but a tag cannot.
+fn second_name(recorded: &ReleaseImage) -> Option<RestoredImage> {
+    let id = recorded.id.clone()?;
+    let is_tag = recorded.source() == recorded.name && recorded.digest.is_none();
+    Some(RestoredImage { id, replaced_id: if is_tag { Some(String::new()) } else { None } })
 }
 
 /// The agents that have the data of a service, or else all that have run its project.

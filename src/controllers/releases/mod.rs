@@ -34,6 +34,7 @@ mod routes;
 mod scale_in;
 mod start_stop;
 mod status;
+mod tags;
 mod verdict;
 
 pub use containers::container_name;
@@ -43,4 +44,7 @@ pub use ordering::contested_port;
 pub use planning::{PlannedRelease, plan_release};
 pub use progress::{OpenRelease, Releases};
 pub use status::{one_off_app, project_names, project_status};
+pub use tags::{
+    AdoptedImage, TagDecision, adopt, decide_tag, deployed_services, kept_image_warning, platform_of,
+};
 pub use verdict::app_failure;

@@ -30,6 +30,7 @@ use serde_json::json;
 use super::container_reuse::{action_in_same_containers, has_same_containers, in_stored_containers};
 use super::containers::{is_one_off, name_of, scale_of, service_id};
 use super::start_stop::volumes_generation_at;
+use super::tags::accept_record;
 use crate::operations::{backup_warnings, check_declared_dumps};
 use crate::{ReleasesView, plan};
 
@@ -206,6 +207,7 @@ impl ReleaseDraft<'_> {
         for service in &apply.services {
             let mut app = self.parse_service_app(service)?;
             let id = app.id.clone();
+            accept_record(&mut app, self.apps.get(&id).map(AsRef::as_ref))?;
             if let Some(source) = app.labels.remove(TAKES_ROUTES_FROM) {
                 self.route_sources.insert(id.clone(), source);
             }

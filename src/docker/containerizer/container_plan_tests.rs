@@ -37,6 +37,7 @@ fn spec(docker: DockerInfo) -> LaunchSpec {
         host_addresses: std::collections::BTreeMap::new(),
         networks: std::collections::BTreeMap::new(),
         service: None,
+        release_image: None,
         parent: None,
         mounts: Vec::new(),
         terminal: None,

@@ -24,6 +24,7 @@ use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::time::{Clock, Timestamp};
+use mesita_messages::tag_resolution::{ImageCall, ImageReply};
 use mesita_os::usage;
 use mesita_os::users::Account;
 use tokio::sync::{Semaphore, watch};
@@ -35,6 +36,7 @@ use super::former_addresses::VacatedAddresses;
 use super::group_network::{GroupNetworks, JoinedNetworks};
 use super::hooks::{HookState, PreStop};
 use super::image::Pulls;
+use super::image_calls::ImageCalls;
 use super::kept_runs::KeptRun;
 use super::kept_start::PlaceLocks;
 use super::labels::DataOwner;
@@ -91,6 +93,7 @@ pub(super) struct Shared {
     pub(super) engine: Engine,
     pub(super) pulls: Pulls,
     pub(super) preloads: Preloads,
+    pub(super) image_calls: ImageCalls,
     pub(super) place_locks: PlaceLocks,
     pub(super) networks: Networks,
     pub(super) groups: GroupNetworks,
@@ -175,6 +178,7 @@ impl DockerContainerizer {
             engine: Engine::default(),
             pulls: Pulls::default(),
             preloads: Preloads::default(),
+            image_calls: ImageCalls::default(),
             place_locks: PlaceLocks::default(),
             events,
             archives,
@@ -535,6 +539,10 @@ impl Containerizer for DockerContainerizer {
 
     async fn keep_inputs(&self, inputs: ReleaseInputs) -> Result<MissingInputs, ContainerError> {
         Ok(Box::pin(self.shared.keep_inputs(&inputs)).await?)
+    }
+
+    async fn call_images(&self, call: ImageCall) -> Result<ImageReply, ContainerError> {
+        Ok(self.shared.poll_image_call(call).await?)
     }
 
     async fn remove_volume(&self, name: String) -> Result<(), ContainerError> {

@@ -19,7 +19,7 @@ use futures_util::StreamExt as _;
 use mesita_agent::containerizer::{ExecCommand, ExecError, Output};
 use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec};
 use mesita_api::discovery::ProjectService;
-use mesita_api::docker::{DROPPED_CAPABILITIES, check_image};
+use mesita_api::docker::{DROPPED_CAPABILITIES, check_image, with_tag};
 use mesita_api::kept_container::Hook;
 use mesita_api::projects::Prune;
 use mesita_base::time::Clock as _;
@@ -135,7 +135,7 @@ impl TaskContext<'_> {
                 LaunchFailure::Start(format!("service {:?} pre_start[{index}] {what}", service.own.service))
             };
 
-            if let Some(image) = &hook.image {
+            if let Some(image) = own_image(spec, hook) {
                 permit.wait_for(Box::pin(ensure_image(client, image))).await?.map_err(failed)?;
             }
             let starting = async {
@@ -194,7 +194,7 @@ impl Shared {
         };
         let inherited = service.body.env.iter().flatten().filter(|variable| !is_own(variable)).cloned();
         let body = ContainerCreateBody {
-            image: hook.image.clone().or_else(|| service.body.image.clone()),
+            image: own_image(spec, hook).map(str::to_owned).or_else(|| service.body.image.clone()),
             cmd: Some(hook.command.clone()).filter(|words| !words.is_empty()),
             user: hook.user.clone(),
             working_dir: hook.working_dir.clone(),
@@ -326,6 +326,13 @@ async fn run_command(
         keep_end(output, &bytes);
     }
     session.control.exit_code().await.map_err(|error| ExecError::Failed(error.to_string()))
+}
+
+/// The image of a hook, unless it is that of its service. The release has resolved the tag of the service for both.
+fn own_image<'a>(spec: &LaunchSpec, hook: &'a Hook) -> Option<&'a str> {
+    let is_of_service =
+        |name: &&str| spec.release_image.as_ref().is_some_and(|image| image.name == with_tag(name));
+    hook.image.as_deref().filter(|name| !is_of_service(name))
 }
 
 async fn ensure_image(client: &Docker, image: &str) -> Result<(), PreStartError> {

@@ -13,13 +13,17 @@ use mesita_agent::containerizer::sandbox::OpenSandbox;
 use mesita_agent::core::container::{LaunchFailure, LaunchSpec};
 use mesita_api::secrets::{SecretValue, registry_login, value_of};
 use mesita_base::time::{Clock, Mono};
+use mesita_messages::tag_resolution::FailureKind;
 use mesita_os::beneath;
 
 use super::archives::{CopyReporter, load_kept_image};
 use super::container_plan::{self, ContainerPlan};
 use super::containers::{Shared, TaskContext};
+use super::recorded_image::RecordedImage;
 use super::{labels, node_platform, release_images};
-use crate::engine::{Engine, EngineError, ReadContainers as _, RegistryLogins, find_image_for, pull_for};
+use crate::engine::{
+    Engine, EngineError, PullError, ReadContainers as _, RegistryLogins, find_image_for, pull_for,
+};
 
 /// How long launches wait after a failed pull before they try to pull the same image again.
 const PULL_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -32,7 +36,7 @@ const LOGIN_FILE: &str = ".docker/config.json";
 const MAX_LOGIN_BYTES: u64 = 1024 * 1024;
 
 /// When a pull failed last, and why.
-type LastFailure = Arc<tokio::sync::Mutex<Option<(Mono, String)>>>;
+type LastFailure = Arc<tokio::sync::Mutex<Option<(Mono, PullError)>>>;
 
 /// Images that are being pulled, or whose pull failed. All launches and checks that need the same image share one pull.
 #[derive(Default)]
@@ -57,7 +61,10 @@ pub(super) enum ImageError {
     /// The engine does not answer.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// The image cannot be had, or is for another processor.
+    /// The registry has not delivered the image.
+    #[error("{}", .0.with_remedy())]
+    Pull(#[from] PullError),
+    /// The image cannot be had from the masters, or is for another processor.
     #[error(transparent)]
     Unusable(#[from] LaunchFailure),
 }
@@ -66,6 +73,7 @@ impl From<ImageError> for LaunchFailure {
     fn from(error: ImageError) -> Self {
         match error {
             ImageError::Engine(error) => error.into(),
+            ImageError::Pull(error) => Self::Image(error.with_remedy()),
             ImageError::Unusable(failure) => failure,
         }
     }
@@ -83,7 +91,7 @@ impl Shared {
         let ImageRequest { name, platform, is_forced, login, retry_delay } = request;
         let asked_at = self.clock.now().mono;
         let pulls = || self.pulls.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = |(at, _): &(Mono, String)| asked_at.since(*at) < PULL_RETRY_DELAY;
+        let is_recent = |(at, _): &(Mono, PullError)| asked_at.since(*at) < PULL_RETRY_DELAY;
         // Forget old failures, so that the map does not grow for ever.
         pulls().retain(|_, failure| {
             Arc::strong_count(failure) > 1
@@ -103,16 +111,16 @@ impl Shared {
             return Ok(());
         }
         // A pull for which this request has waited counts in any case.
-        if let Some((_, problem)) = last_failure.as_ref().filter(|(at, _)| at.after(retry_delay) > asked_at) {
-            return Err(LaunchFailure::Image(problem.clone()).into());
+        if let Some((_, error)) = last_failure.as_ref().filter(|(at, _)| at.after(retry_delay) > asked_at) {
+            return Err(error.clone().into());
         }
         *last_failure = None;
-        if let Err(error) = pull_for(client, name, platform, &logins(login)?, |_| {}).await {
-            let problem = error.with_remedy();
-            *last_failure = Some((self.clock.now().mono, problem.clone()));
-            return Err(LaunchFailure::Image(problem).into());
+        let pull = |logins| async move { pull_for(client, name, platform, &logins, |_| {}).await };
+        let pulled = with_each_login(login, pull).await;
+        if let Err(ImageError::Pull(error)) = &pulled {
+            *last_failure = Some((self.clock.now().mono, error.clone()));
         }
-        Ok(())
+        pulled
     }
 
     /// Refuses an image for another processor on a node. The engine of a laptop may run in a virtual machine with emulators.
@@ -133,11 +141,14 @@ impl Shared {
 }
 
 impl TaskContext<'_> {
-    /// Gets the image of a task, and those that it mounts.
-    pub(super) async fn ensure_images(self, plan: &ContainerPlan) -> Result<(), LaunchFailure> {
+    /// Gets the image of a task, and those that it mounts. Makes the plan refer to exactly the image of the task's release.
+    pub(super) async fn ensure_images(self, plan: &mut ContainerPlan) -> Result<(), LaunchFailure> {
         let docker = container_plan::docker_info(self.spec).map_err(LaunchFailure::prepare)?;
         let is_forced = docker.force_pull_image.unwrap_or(false);
-        if !self.has_restored_image().await? {
+        if let Some(reference) = Box::pin(self.image_of_release()).await? {
+            self.shared.check_platform(self.client, &reference, plan.platform.as_deref()).await?;
+            plan.body.image = Some(reference);
+        } else if !self.has_restored_image().await? {
             self.ensure_image(&docker.image, plan.platform.as_deref(), is_forced).await?;
             self.shared.check_platform(self.client, &docker.image, plan.platform.as_deref()).await?;
         }
@@ -147,6 +158,21 @@ impl TaskContext<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The reference of the image that the task's release has recorded. `None` if the task uses the name in its definition.
+    async fn image_of_release(self) -> Result<Option<String>, LaunchFailure> {
+        let Self { shared, client, spec } = self;
+        let Some(service) = &spec.service else { return Ok(None) };
+        let project = service.own.project.as_str();
+        let Some(image) = &spec.release_image else {
+            return Ok(shared.image_of_unrecorded_release(client, spec).await?);
+        };
+        let login = spec.secrets.registry_login.as_ref().map(SecretValue::bytes);
+        let wanted = RecordedImage { project, image, login, retry_delay: PULL_RETRY_DELAY };
+        let what = format!("the image {}", image.source());
+        let report = shared.reporter(spec, &what);
+        Ok(Some(shared.get_recorded_image(client, wanted, &report).await?.reference))
     }
 
     /// Whether the task belongs to a rollback whose image the engine has, under whatever name.
@@ -182,13 +208,28 @@ impl TaskContext<'_> {
     }
 }
 
-/// The logins of the agent's user, after those that a task brings along.
-fn logins(of_task: Option<&[u8]>) -> Result<RegistryLogins, LaunchFailure> {
+/// Makes a request to a registry with each of the credentials that a task brings, and then with those of the agent's user,
+/// until the registry accepts some. If it accepts none, the error is that of the first attempt.
+pub(super) async fn with_each_login<T, F: Future<Output = Result<T, PullError>>>(
+    of_task: Option<&[u8]>,
+    request: impl Fn(RegistryLogins) -> F,
+) -> Result<T, ImageError> {
     let own = RegistryLogins::of_user();
-    match of_task {
-        Some(login) => own.after(login).map_err(LaunchFailure::prepare),
-        None => Ok(own),
+    let Some(config) = of_task else { return Ok(request(own).await?) };
+    let mut all = own.after(config).map_err(LaunchFailure::prepare)?.into_iter();
+    let is_denial = |outcome: &Result<T, PullError>| {
+        outcome.as_ref().is_err_and(|error| error.kind == FailureKind::AccessDenied)
+    };
+    let first = request(all.next().unwrap_or_else(RegistryLogins::of_user)).await;
+    if is_denial(&first) {
+        for logins in all {
+            let outcome = request(logins).await;
+            if !is_denial(&outcome) {
+                return Ok(outcome?);
+            }
+        }
     }
+    Ok(first?)
 }
 
 /// The login that a task brings along, in the form of Docker's `config.json`: with its image, or in its sandbox.

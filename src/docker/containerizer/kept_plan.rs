@@ -14,7 +14,7 @@ use mesita_api::task_labels::{SERVICE, TaskService};
 use ring::digest::SHA256;
 
 use super::binds::{Bind, bind_mount};
-use super::container_plan::{ContainerPlan, SANDBOX_PATH};
+use super::container_plan::{self, ContainerPlan, SANDBOX_PATH};
 use super::kept_runs::MountLink;
 use super::ownership::is_anonymous;
 use super::{engine_networks, labels};
@@ -46,7 +46,9 @@ pub(super) fn name(service: &TaskService, kept: &KeptContainer) -> String {
 /// Completes the plan of a container that outlives its task, and returns its [`digest`]. `None` for other containers.
 pub(super) fn complete(spec: &LaunchSpec, plan: &mut ContainerPlan, chosen: &[Ipv4Addr]) -> Option<String> {
     let (service, kept) = spec.service.as_ref().zip(spec.kept())?;
-    let digest = digest(plan, kept, chosen);
+    // The hash of the service covers the content of its image. The reference to that content may change without it.
+    let image = container_plan::docker_info(spec).ok().map(|docker| docker.image.clone());
+    let digest = digest(plan, image, kept, chosen);
     let own = plan.body.labels.get_or_insert_default();
     own.extend(compose_labels_of(service, kept));
     own.insert(labels::KEPT.to_owned(), digest.clone());
@@ -80,8 +82,9 @@ fn require_mounted_files(host: &mut HostConfig) {
 
 /// Stands for everything that makes two containers differ for their programs. The cluster's hash does not cover what only
 /// the agent knows, such as the host ports of this task or the container whose network it uses.
-fn digest(plan: &ContainerPlan, kept: &KeptContainer, chosen: &[Ipv4Addr]) -> String {
+fn digest(plan: &ContainerPlan, image: Option<String>, kept: &KeptContainer, chosen: &[Ipv4Addr]) -> String {
     let ContainerPlan { mut body, mut host, mut endpoints, platform, .. } = plan.clone();
+    body.image = image;
     body.labels.iter_mut().for_each(|own| own.retain(|name, _| !is_own_label(name)));
     body.exposed_ports.iter_mut().for_each(|ports| ports.sort_unstable());
     if host.network_mode.as_deref() != Some("host") {
@@ -212,13 +215,13 @@ mod tests {
     #[test]
     fn only_what_the_program_notices_makes_another_container() {
         let kept = KeptContainer::default();
-        let of = |pairs: &[(&str, &str)]| digest(&planned(pairs), &kept, &[Ipv4Addr::new(10, 0, 0, 2)]);
+        let of = |pairs: &[(&str, &str)]| digest(&planned(pairs), None, &kept, &[Ipv4Addr::new(10, 0, 0, 2)]);
         let plain = of(&[("network", "back")]);
         assert_eq!(plain, of(&[("network", "name=back,ip=10.0.0.2"), ("cpu-shares", "7")]));
         assert_ne!(plain, of(&[("network", "name=back,ip=10.0.0.3")]), "the user has chosen this address");
         assert_ne!(plain, of(&[("network", "back"), ("env", "A=1")]));
         let other = KeptContainer { hash: "2".to_owned(), ..KeptContainer::default() };
-        assert_ne!(plain, digest(&planned(&[("network", "back")]), &other, &[]));
+        assert_ne!(plain, digest(&planned(&[("network", "back")]), None, &other, &[]));
     }
 
     #[test]

@@ -1,30 +1,31 @@
 //! Keeps the images of the releases that a rollback can restore.
 //!
-//! The masters keep pinned images. Any other image is known by a name that the next build or pull takes away. The containerd
-//! image store then drops it at once, and the classic one at `docker image prune`. So such an image gets a second name when a
-//! container uses it, `mesita-release:PROJECT.ID`, and loses it when no restorable release has it any more.
+//! The masters keep pinned images. Any other image is known only by its digest, or by a name that the next build or pull takes
+//! away. `docker image prune` removes such an image, and the containerd image store may drop it immediately. So it gets a second
+//! name, `mesita-release:PROJECT.ID`, and loses it when no restorable release has it any more.
 //!
-//! The id in that name is the one that the release records, which the client's engine has reported. Another engine may have
-//! another id for the same image.
+//! The ID in that name is the one that the release records: [`ReleaseImage::id`](mesita_messages::release_image::ReleaseImage::id)
+//! on nodes, and the engine's image ID on a laptop.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bollard::Docker;
 use bollard::models::ImageInspect;
-use bollard::query_parameters::{ListImagesOptionsBuilder, RemoveImageOptions};
+use bollard::query_parameters::ListImagesOptionsBuilder;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::archives::{ArchiveId, SnapshotPath, pin_of};
 use mesita_api::config::EngineSharing;
 use mesita_api::kept_container::{RestoredImage, compose_labels};
 use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, ServiceInputs};
+use mesita_api::secrets::SecretValue;
 use mesita_messages::images::KeptImage;
 
 use super::containers::Shared;
 use super::engine_networks::digest;
 use super::image::{ImageError, ImageRequest};
 use super::reap::Reaper;
-use crate::engine::{EngineError, find_image, if_applicable, tag_image, tag_same_content};
+use crate::engine::{EngineError, find_image, is_podman, remove_image_name, tag_image, tag_same_content};
 
 /// The repository of the second names.
 const REPOSITORY: &str = "mesita-release";
@@ -76,7 +77,7 @@ fn short_id(id: &str) -> &str {
 }
 
 /// The second name of the image that a release of a project records with this id.
-fn release_name(project: &str, id: &str) -> String {
+pub(super) fn release_name(project: &str, id: &str) -> String {
     format!("{}{}", prefix_of(project), short_id(id))
 }
 
@@ -89,6 +90,21 @@ async fn second_names(client: &Docker) -> Result<Vec<String>, EngineError> {
     Ok(names.map(str::to_owned).collect())
 }
 
+/// Removes a second name. If the image has no other tag, it is removed too, even though the engine knows it by digests.
+async fn remove_second_name(client: &Docker, name: &str) -> Result<(), EngineError> {
+    let Some(image) = find_image(client, name).await? else { return Ok(()) };
+    // The containerd image store lists references with a digest among the tags, and Podman puts a registry before each name.
+    let mut tags = image.repo_tags.iter().flatten().filter(|tag| !tag.contains('@'));
+    if tags.all(|tag| tag.rsplit('/').next() == Some(name)) && !is_podman().await? {
+        let own_prefix = format!("{REPOSITORY}@");
+        for reference in image.repo_digests.iter().flatten().filter(|one| !one.starts_with(&own_prefix)) {
+            remove_image_name(client, reference).await?;
+        }
+    }
+    // This comes last. If a container still uses the image, the name stays, and the next list removes it.
+    remove_image_name(client, name).await
+}
+
 impl Reaper {
     /// Frees the images of a project's releases, after a cluster that was killed or has ended before it got to that. An image
     /// that a container uses stays. Without an engine, there is nothing to free.
@@ -99,7 +115,7 @@ impl Reaper {
         let Some(client) = self.client_for("images").await else { return Ok(()) };
         let prefix = prefix_of(project);
         for name in second_names(client).await?.iter().filter(|name| name.starts_with(&prefix)) {
-            if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
+            remove_second_name(client, name).await?;
         }
         Ok(())
     }
@@ -135,6 +151,20 @@ impl Shared {
         restored.replaced_id.is_none() && self.config.sharing == EngineSharing::Exclusive
     }
 
+    /// The image of a task on a node whose release has recorded no digest, as those of version 0.3. The tag may have moved
+    /// since, but the second name still means what this node has run for that release.
+    pub(super) async fn image_of_unrecorded_release(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+    ) -> Result<Option<String>, EngineError> {
+        let kept = spec.kept().filter(|kept| kept.restored_image.is_none() && self.archives.is_some());
+        let recorded = kept.and_then(|kept| kept.identity.labels.get(compose_labels::IMAGE));
+        let Some((service, recorded)) = spec.service.as_ref().zip(recorded) else { return Ok(None) };
+        let found = find_image(client, &release_name(&service.own.project, recorded)).await?;
+        Ok(found.and_then(|image| image.id))
+    }
+
     /// Gives the image of a service's container its second name. `engine_id` is its id in this engine.
     pub(super) async fn keep_image_of(
         &self,
@@ -145,23 +175,38 @@ impl Shared {
     ) {
         let Some((service, kept)) = spec.service.as_ref().zip(spec.kept()) else { return };
         let Some(recorded) = kept.identity.labels.get(compose_labels::IMAGE) else { return };
-        // Nothing would remove the names that a temporary cluster has given.
-        if service.is_one_off || pin_of(name).is_some() || self.config.owner.is_temporary {
+        // `get_recorded_image` keeps a recorded image.
+        if service.is_one_off || pin_of(name).is_some() || spec.release_image.is_some() {
             return;
         }
-        let second_name = release_name(&service.own.project, recorded);
-        let mut new_tags = self.release_tags.lock().await;
-        new_tags.0.insert(second_name.clone());
-        let keeping = async {
-            if find_image(client, &second_name).await?.is_none() {
-                tag_image(client, engine_id, &second_name).await?;
-            }
-            Ok::<(), EngineError>(())
-        };
-        // The service can run all the same, and a rollback checks for the image first.
-        if let Err(problem) = keeping.await {
+        // The service can run anyway, and a rollback checks for the image first.
+        if let Err(problem) = self.keep_image(client, &service.own.project, recorded, engine_id).await {
             tracing::warn!(%problem, image = name, "a rollback may not find the image of this release");
         }
+    }
+
+    /// Gives an image the second name for the ID that a release of the project records.
+    pub(super) async fn keep_image(
+        &self,
+        client: &Docker,
+        project: &str,
+        recorded_id: &str,
+        engine_id: &str,
+    ) -> Result<(), EngineError> {
+        // Nothing would remove the names that a temporary cluster has given.
+        if self.config.owner.is_temporary {
+            return Ok(());
+        }
+        let second_name = release_name(project, recorded_id);
+        let mut new_tags = self.release_tags.lock().await;
+        new_tags.0.insert(second_name.clone());
+        let present = find_image(client, &second_name).await?.and_then(|image| image.id);
+        if present.as_deref() == Some(engine_id) {
+            return Ok(());
+        }
+        // The containerd image store has one image for each index, even if the content is the same.
+        remove_second_name(client, &second_name).await?;
+        tag_image(client, engine_id, &second_name).await
     }
 
     /// Frees the images of a project that has ended.
@@ -189,7 +234,7 @@ impl Shared {
             }
         }
         for name in new_tags.unneeded(project, ids, &names) {
-            if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
+            remove_second_name(client, name).await?;
         }
         Ok(())
     }
@@ -204,11 +249,15 @@ impl Shared {
             let by_service = problem.into_iter().map(|problem| (String::new(), problem)).collect();
             return Ok(MissingInputs { by_service });
         }
+        if inputs.kept_images.is_empty() && inputs.needed.is_empty() && self.archives.is_some() {
+            // No later list may follow, as after `mesita down`.
+            self.release_tags.lock().await.take(&inputs.project);
+        }
         self.keep_only_images(&inputs.project, &inputs.kept_images).await?;
         let client = self.engine.client().await?;
         let mut missing = MissingInputs::default();
         for (service, needed) in &inputs.needed {
-            let problem = match self.missing_image(client, &inputs.project, needed).await? {
+            let problem = match self.missing_image(client, inputs, needed).await? {
                 Some(problem) => Some(problem),
                 None => self.missing_files(needed).await,
             };
@@ -223,9 +272,10 @@ impl Shared {
     async fn missing_image(
         &self,
         client: &Docker,
-        project: &str,
+        inputs: &ReleaseInputs,
         needed: &ServiceInputs,
     ) -> Result<Option<String>, EngineError> {
+        let project = inputs.project.as_str();
         let name = needed.image.as_str();
         if let Some(restored) = &needed.restored
             && find_restored(client, project, restored).await?.is_some()
@@ -236,7 +286,8 @@ impl Shared {
             if pin_of(name).is_some() {
                 return self.missing_pinned_image(client, name).await;
             }
-            let request = ImageRequest { name, ..ImageRequest::default() };
+            let login = inputs.logins.get(name).map(SecretValue::bytes);
+            let request = ImageRequest { name, login, ..ImageRequest::default() };
             match self.get_image(client, request, &|_, _| {}).await {
                 Ok(()) => {}
                 Err(ImageError::Engine(error)) => return Err(error),

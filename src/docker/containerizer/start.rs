@@ -73,7 +73,7 @@ impl Shared {
         sandbox::prepare(&spec, account).await?;
         // Pull first, because that can take long: another agent of this machine may remove a network that no container
         // has joined yet.
-        TaskContext { shared: &self, client, spec: &spec }.ensure_images(&plan).await?;
+        TaskContext { shared: &self, client, spec: &spec }.ensure_images(&mut plan).await?;
         self.unpack_mounted_files(&mut spec).await?;
         if spec.container.as_ref().is_some_and(|container| container.mesos.is_some()) {
             mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::prepare)?;

@@ -24,6 +24,9 @@ pub(super) struct ConfigFile {
     pub(super) creds_store: String,
     /// The context that `docker context use` has chosen.
     pub(super) current_context: String,
+    /// Further credentials from the cluster, to try if a registry rejects those in `auths`
+    /// ([`mesita_messages::registry_logins::ALTERNATIVES_KEY`]).
+    pub(super) mesita_alternatives: Vec<Self>,
     /// Proxies for builds and containers, by the address of the engine.
     proxies: BTreeMap<String, Proxies>,
 }

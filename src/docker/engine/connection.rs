@@ -73,6 +73,14 @@ async fn connect() -> Result<bollard::Docker, EngineError> {
     transport.client().map_err(EngineError::from)
 }
 
+/// A client that connects only when it is used, for code that also works without an engine.
+///
+/// # Errors
+/// `DOCKER_HOST` is not valid, or the chosen context does not exist.
+pub fn unconnected_client() -> Result<bollard::Docker, EngineError> {
+    transport()?.client().map_err(EngineError::from)
+}
+
 /// The address of the engine that this process uses, such as `unix:///var/run/docker.sock`, `tcp://host:2376` or
 /// `ssh://user@host`. It has no password. This function does not connect.
 ///

@@ -15,6 +15,7 @@ use std::{fmt, io};
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
 use mesita_api::docker::DOCKER_HUB;
+use mesita_api::secrets::SecretValue;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
@@ -68,6 +69,16 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
+    /// A `config.json` that has only these credentials.
+    #[must_use]
+    pub fn to_config(&self, registry: &str) -> SecretValue {
+        let login = match self {
+            Self::Password { username, password } => json!({ "username": username, "password": password }),
+            Self::IdentityToken(token) => json!({ "identitytoken": token }),
+        };
+        SecretValue::new(json!({ "auths": { key(registry): login } }).to_string().into_bytes())
+    }
+
     /// Returns them as the engine's API takes them.
     pub(super) fn for_engine(self, registry: &str) -> DockerCredentials {
         let server = DockerCredentials { serveraddress: Some(registry.to_owned()), ..Default::default() };
@@ -117,20 +128,32 @@ impl RegistryLogins {
         Self { folder: folder_of_user(), first: None }
     }
 
+    /// No logins at all.
+    #[must_use]
+    pub fn none() -> Self {
+        Self { folder: None, first: None }
+    }
+
     /// The logins in the `config.json` of a folder.
     #[must_use]
     pub fn in_folder(folder: &Path) -> Self {
         Self { folder: Some(folder.to_owned()), first: None }
     }
 
-    /// The same logins after those in `config`, which has the form of `config.json`. No credential helper that `config`
-    /// names is asked, because it comes from a task.
+    /// The logins to try in turn for a task that brings `config`, which has the form of `config.json`: those in `config`, its
+    /// alternatives, this user's, and none. A public image needs none, and registries reject expired ones even for it.
+    /// No credential helper that `config` names is asked, because it comes from a task.
     ///
     /// # Errors
     /// `config` has another form. The text does not repeat it.
-    pub(crate) fn after(self, config: &[u8]) -> Result<Self, MalformedLogin> {
-        let config = ConfigFile::parse(config).map_err(|_| MalformedLogin::OfTask)?;
-        Ok(Self { first: Some(Arc::new(config)), ..self })
+    pub(crate) fn after(self, config: &[u8]) -> Result<Vec<Self>, MalformedLogin> {
+        let mut config = ConfigFile::parse(config).map_err(|_| MalformedLogin::OfTask)?;
+        let alternatives = std::mem::take(&mut config.mesita_alternatives);
+        let given = std::iter::once(config).chain(alternatives);
+        let mut all: Vec<Self> =
+            given.map(|config| Self { folder: None, first: Some(Arc::new(config)) }).collect();
+        all.extend([self, Self::none()]);
+        Ok(all)
     }
 
     /// Returns the credentials for a registry, such as `docker.io` or `localhost:5000`. None if the user is not logged
@@ -304,16 +327,35 @@ mod tests {
         let own = serde_json::json!({ "auths": auths });
         std::fs::write(folder.path().join("config.json"), own.to_string()).expect("written");
         let auths = serde_json::json!({ "a.example.com": login("task") });
-        let given = serde_json::json!({ "auths": auths, "credsStore": "no-such-helper" }).to_string();
+        let given = serde_json::json!({
+            "auths": auths, "credsStore": "no-such-helper",
+            mesita_messages::registry_logins::ALTERNATIVES_KEY: [{ "auths": { "a.example.com": login("stored") } }],
+        })
+        .to_string();
         let logins = RegistryLogins::in_folder(folder.path()).after(given.as_bytes()).expect("valid");
-        assert_eq!(logins.find("a.example.com").await, Ok(password("task", "x")));
-        assert_eq!(logins.find("b.example.com").await, Ok(password("me", "x")));
+        let in_turn = async |registry| {
+            futures_util::future::try_join_all(logins.iter().map(|one| one.find(registry))).await
+        };
+        let [task, stored, own] = ["task", "stored", "me"].map(|name| password(name, "x"));
+        assert_eq!(in_turn("a.example.com").await, Ok(vec![task, stored, own.clone(), None]));
+        assert_eq!(in_turn("b.example.com").await, Ok(vec![None, None, own, None]));
         assert!(!format!("{logins:?}").contains("auths"), "secrets do not get into logs");
         assert!(
             RegistryLogins::of_user()
                 .after(b"secret")
                 .is_err_and(|error| !error.to_string().contains("secret"))
         );
+    }
+
+    #[test]
+    fn credentials_survive_their_way_through_the_cluster() {
+        let token = Credentials::IdentityToken("abc".to_owned());
+        for credentials in [password("me", "a:\"b").expect("credentials"), token] {
+            for registry in ["docker.io", "localhost:5000"] {
+                let config = ConfigFile::parse(credentials.to_config(registry).bytes()).expect("valid");
+                assert_eq!(config.stored(key(registry)), Ok(Some(credentials.clone())));
+            }
+        }
     }
 
     #[test]

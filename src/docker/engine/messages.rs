@@ -6,6 +6,7 @@
 use std::net::SocketAddr;
 
 use mesita_agent::containerizer::ExecError;
+use mesita_messages::tag_resolution::FailureKind;
 
 /// Precedes the reason in the runtime's message about a command that did not start.
 const REASON_MARK: &str = "container process: ";
@@ -42,15 +43,6 @@ pub enum Refusal {
     InProgress,
 }
 
-/// Why a registry has not delivered an image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RegistryRefusal {
-    RateLimit,
-    OtherPlatform,
-    AccessDenied,
-    NotFound,
-}
-
 impl Refusal {
     /// Classifies a message of the engine. The more specific phrases come first.
     pub(super) fn of(message: &str) -> Option<Self> {
@@ -85,32 +77,26 @@ impl Refusal {
     }
 }
 
-impl RegistryRefusal {
-    /// Classifies the message of a failed pull.
-    pub(super) fn of(message: &str) -> Option<Self> {
-        let message = message.to_lowercase();
-        let says = |phrases: &[&str]| contains_any(&message, phrases);
-        if says(&["toomanyrequests", "rate limit"]) {
-            Some(Self::RateLimit)
-        } else if says(&[
-            "no matching manifest",
-            "does not match the specified platform",
-            "no image found in",
-        ]) {
-            Some(Self::OtherPlatform)
-        } else if says(&["denied", "unauthorized", "authentication required", "no basic auth"]) {
-            Some(Self::AccessDenied)
-        } else if says(&["manifest unknown", "not found"]) {
-            Some(Self::NotFound)
-        } else {
-            None
-        }
+/// Classifies the message of a failed request to a registry.
+pub(super) fn registry_failure_kind(message: &str) -> FailureKind {
+    let message = message.to_lowercase();
+    let says = |phrases: &[&str]| contains_any(&message, phrases);
+    if says(&["toomanyrequests", "too many requests", "rate limit"]) {
+        FailureKind::RateLimit
+    } else if says(&["no matching manifest", "does not match the specified platform", "no image found in"]) {
+        FailureKind::OtherPlatform
+    } else if says(&["denied", "unauthorized", "authentication required", "no basic auth", "403 forbidden"]) {
+        FailureKind::AccessDenied
+    } else if says(&["manifest unknown", "name unknown", "not found"]) {
+        FailureKind::NotFound
+    } else {
+        FailureKind::Other
     }
 }
 
-/// Whether the registry itself says that it lacks an image. A plain "not found" may come from a proxy.
-pub(super) fn is_unknown_to_registry(message: &str) -> bool {
-    contains_any(&message.to_lowercase(), &["manifest unknown", "name unknown"])
+/// Whether the classic image store has rejected a pull because it has another platform of the same index under that digest.
+pub(super) fn is_digest_taken(message: &str) -> bool {
+    message.to_lowercase().contains("cannot overwrite digest")
 }
 
 /// Finds the port in an error of the engine, such as `Bind for 0.0.0.0:80 failed: port is already allocated` or

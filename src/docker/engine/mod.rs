@@ -22,9 +22,10 @@ mod endpoint;
 mod error;
 mod events;
 mod existing;
+mod image_report;
 mod inspection;
+mod long_calls;
 mod messages;
-mod origin;
 mod own_container;
 pub mod owners;
 mod platform;
@@ -35,6 +36,7 @@ mod pull;
 mod push;
 mod raw_connection;
 mod ssh;
+mod tag_lookup;
 mod tls;
 mod transport;
 mod version;
@@ -44,7 +46,7 @@ mod whole_images;
 
 pub use connection::{
     Engine, add_proxies, address, explain, find_image, has_named_contexts, is_absent, is_conflict, is_podman,
-    mounts_subpaths, proxy_variables, sets_mac_addresses,
+    mounts_subpaths, proxy_variables, sets_mac_addresses, unconnected_client,
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use descriptions::ImageDescriptions;
@@ -52,21 +54,24 @@ pub use error::EngineError;
 pub use events::{PastEvent, past_events, time_parameter};
 pub(crate) use existing::{all_containers, if_applicable, if_present};
 pub use existing::{has_network, has_volume};
+pub use image_report::report_of;
 pub use inspection::ReadContainers;
+pub(crate) use long_calls::LongCalls;
 pub use messages::Refusal;
 pub(crate) use messages::start_error;
-pub use origin::{ImageOrigin, digest_in_registry, origin_of};
 pub use own_container::{OwnContainer, is_current_run};
 pub(crate) use platform::architecture_in;
-pub use platform::{find_image_for, platform_of};
+pub use platform::{find_image_for, for_platform, platform_of};
 pub use port_tunnel::connect_inside;
 pub use program_image::import_program;
 pub use proxy_ability::proxy_ability;
 pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull, pull_for};
 pub use push::push;
 pub use raw_connection::RawConnection;
+pub use tag_lookup::digest_in_registry;
 pub use whole_archive::whole_archive;
 pub use whole_images::{
-    has_same_content, load_image, remove_older_pins, save_image, tag_image, tag_same_content,
+    has_same_content, load_image, remove_image_name, remove_older_pins, save_image, tag_image,
+    tag_same_content,
 };
 pub(crate) use whole_images::{older_pins, remove_same_content};

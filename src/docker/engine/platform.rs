@@ -79,20 +79,32 @@ pub async fn find_image_for(
     let Some(wanted) = platform.map(Platform::parse).filter(|wanted| !wanted.matches(&found)) else {
         return Ok(Some(found));
     };
-    // In the containerd image store, one name has images for several platforms. Since API 1.49 a parameter chooses one;
-    // the client library does not know the parameter, and older engines ignore it.
-    let parameter =
-        json!({ "os": wanted.os, "architecture": wanted.architecture, "variant": wanted.variant });
-    let parameter: String = form_urlencoded::byte_serialize(parameter.to_string().as_bytes()).collect();
-    let client = client.clone().with_request_modifier(move |mut request| {
-        if let Ok(uri) = format!("{}?platform={parameter}", request.uri().path()).parse() {
-            *request.uri_mut() = uri;
-        }
-        request
-    });
+    let client = with_parameter(client, &wanted);
     let chosen = find_image(&client, name).await?.filter(|chosen| wanted.matches(chosen));
     // Containers know their image by the id of the whole.
     Ok(chosen.map(|chosen| ImageInspect { id: found.id, ..chosen }))
+}
+
+/// A client whose requests to inspect, save and push an image choose a platform, such as `linux/arm64`.
+#[must_use]
+pub fn for_platform(client: &bollard::Docker, platform: &str) -> bollard::Docker {
+    with_parameter(client, &Platform::parse(platform))
+}
+
+/// In the containerd image store, one name has images for several platforms. Since API 1.49, a parameter chooses one in all
+/// these requests. The client library does not know the parameter, and older engines ignore it.
+fn with_parameter(client: &bollard::Docker, wanted: &Platform) -> bollard::Docker {
+    let parameter =
+        json!({ "os": wanted.os, "architecture": wanted.architecture, "variant": wanted.variant });
+    let parameter: String = form_urlencoded::byte_serialize(parameter.to_string().as_bytes()).collect();
+    client.clone().with_request_modifier(move |mut request| {
+        let others = request.uri().query().filter(|query| !query.is_empty()).map(|query| format!("&{query}"));
+        let uri = format!("{}?platform={parameter}{}", request.uri().path(), others.unwrap_or_default());
+        if let Ok(uri) = uri.parse() {
+            *request.uri_mut() = uri;
+        }
+        request
+    })
 }
 
 #[cfg(test)]

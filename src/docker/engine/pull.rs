@@ -8,10 +8,12 @@ use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 use mesita_api::docker::{DOCKER_HUB, registry, with_tag};
+use mesita_messages::tag_resolution::{FailureKind, RegistryFailure};
 
 use super::connection::{explain, find_image, is_absent, is_podman};
 use super::credentials::{LoginError, RegistryLogins};
-use super::messages::RegistryRefusal;
+use super::messages::{is_digest_taken, registry_failure_kind};
+use super::whole_images::remove_image_name;
 
 /// How long the engine may report no progress.
 const PULL_SILENCE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -82,6 +84,8 @@ pub struct PullError {
     pub problem: String,
     /// What the user can do, as a sentence without its full stop.
     pub remedy: String,
+    /// The category of the problem.
+    pub kind: FailureKind,
 }
 
 impl PullError {
@@ -89,12 +93,18 @@ impl PullError {
     #[must_use]
     pub fn new(image: &str, problem: impl Into<String>) -> Self {
         let problem = problem.into();
-        let remedy = remedy(image, RegistryRefusal::of(&problem));
-        Self { image: image.to_owned(), problem, remedy }
+        let kind = registry_failure_kind(&problem);
+        Self { image: image.to_owned(), problem, remedy: remedy(image, kind), kind }
+    }
+
+    /// The error in the form that nodes exchange.
+    #[must_use]
+    pub fn failure(self) -> RegistryFailure {
+        RegistryFailure { kind: self.kind, problem: self.problem }
     }
 
     /// Adds why the pull had no credentials. The remedy stays that of the registry's answer.
-    fn with_login_problem(mut self, cause: Option<LoginError>) -> Self {
+    pub(super) fn with_login_problem(mut self, cause: Option<LoginError>) -> Self {
         if let Some(cause) = cause {
             self.problem += &format!(" (without credentials, because {cause})");
         }
@@ -108,23 +118,23 @@ impl PullError {
 }
 
 /// What a user can do about a failed pull.
-fn remedy(image: &str, refusal: Option<RegistryRefusal>) -> String {
+fn remedy(image: &str, kind: FailureKind) -> String {
     let registry = registry(image);
     // `docker login` without an argument is for Docker Hub.
     let login =
         if registry == DOCKER_HUB { "docker login".to_owned() } else { format!("docker login {registry}") };
-    match refusal {
-        Some(RegistryRefusal::RateLimit) => {
+    match kind {
+        FailureKind::RateLimit => {
             format!("Wait, or log in with `{login}` for a higher limit")
         }
-        Some(RegistryRefusal::OtherPlatform) => "Choose a tag that exists for this kind of processor, \
+        FailureKind::OtherPlatform => "Choose a tag that exists for this kind of processor, \
              or set the `platform` of the service to one that the image has"
             .to_owned(),
-        Some(RegistryRefusal::AccessDenied) => {
+        FailureKind::AccessDenied => {
             format!("Check its name. If it is private, log in with `{login}`")
         }
-        Some(RegistryRefusal::NotFound) => "Check its name and tag".to_owned(),
-        None => {
+        FailureKind::NotFound => "Check its name and tag".to_owned(),
+        FailureKind::Other => {
             "Check its name and the network, or bring it to this machine with docker load or docker import"
                 .to_owned()
         }
@@ -190,6 +200,22 @@ pub async fn pull_for(
     platform: Option<&str>,
     logins: &RegistryLogins,
     mut on_progress: impl FnMut(&PullProgress) + Send,
+) -> Result<(), PullError> {
+    match pull_once(client, image, platform, logins, &mut on_progress).await {
+        Err(error) if is_digest_taken(&error.problem) => {
+            remove_image_name(client, image).await.map_err(|problem| PullError::new(image, problem))?;
+            pull_once(client, image, platform, logins, &mut on_progress).await
+        }
+        pulled => pulled,
+    }
+}
+
+async fn pull_once(
+    client: &bollard::Docker,
+    image: &str,
+    platform: Option<&str>,
+    logins: &RegistryLogins,
+    on_progress: &mut (dyn FnMut(&PullProgress) + Send),
 ) -> Result<(), PullError> {
     let (credentials, login_problem) = credentials_for(registry(image), logins).await;
     // For a name without a tag, the engine would pull every tag.

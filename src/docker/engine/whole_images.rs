@@ -106,9 +106,17 @@ pub(crate) async fn remove_same_content(client: &bollard::Docker, pinned: &str) 
 
 async fn remove_names(client: &bollard::Docker, names: Vec<String>) -> Result<(), EngineError> {
     for name in names {
-        if_applicable(client.remove_image(&name, None::<RemoveImageOptions>, None).await)?;
+        remove_image_name(client, &name).await?;
     }
     Ok(())
+}
+
+/// Removes one name of an image, and the image if that was its last name. An image that a container uses keeps its last name.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn remove_image_name(client: &bollard::Docker, name: &str) -> Result<(), EngineError> {
+    if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)
 }
 
 /// The pinned names under which the engine has the content of this one.

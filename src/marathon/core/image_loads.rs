@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::archives::{SnapshotPath, pin_of};
-use mesita_api::docker::Parameter;
 use mesita_api::marathon::{PullConfig, SecretSource};
 use mesita_api::release_inputs::{WantedImage, WantedPermission};
 use mesita_base::time::Mono;
+use mesita_controllers::platform_of;
 use mesita_definitions::{AppSpec, writes_to_host};
+use mesita_messages::release_image::ReleaseImage;
 
 use super::attempt::Attempt;
 use super::deploy::TargetVersion;
@@ -80,13 +81,10 @@ fn task_images(app: &AppSpec) -> Vec<TaskImage> {
     let mut images = Vec::new();
     let definition = &app.definition;
     if let Some(docker) = definition.container.as_ref().and_then(|container| container.docker.as_ref()) {
-        let platform = app.parameters().find_map(|parameter| match parameter {
-            Parameter::Platform(platform) => Some(platform.clone()),
-            _ => None,
-        });
         let wanted = WantedImage {
-            name: docker.image.clone(),
-            platform,
+            name: ReleaseImage::of_app(definition)
+                .map_or_else(|| docker.image.clone(), |image| image.source()),
+            platform: platform_of(app),
             is_forced: docker.force_pull_image,
             login_secret: secret_of(docker.pull_config.as_ref(), &definition.secrets),
         };
@@ -112,7 +110,11 @@ fn task_images(app: &AppSpec) -> Vec<TaskImage> {
 /// Only a launch can pull with a login that it fetches. The image of a rollback may be known by its id alone, and has a check of
 /// its own.
 fn preloaded_images(app: &AppSpec, is_checked_early: bool) -> Vec<WantedImage> {
-    let is_restored = app.kept.as_ref().is_some_and(|kept| kept.restored_image.is_some());
+    let is_recorded = ReleaseImage::of_app(&app.definition).is_some();
+    let is_restored = app
+        .kept
+        .as_ref()
+        .is_some_and(|kept| kept.restored_image.is_some() || kept.is_rollback && is_recorded);
     let is_pulled_early = is_checked_early && !is_restored;
     let mut images = Vec::new();
     for TaskImage { wanted, fetches_files } in task_images(app) {

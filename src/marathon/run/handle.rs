@@ -30,6 +30,7 @@ use mesita_state::ProjectAccess;
 use mesita_state::Projects;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
+use super::Tags;
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};
 use super::machine_ports::MachinePorts;
 use super::prober::Prober;
@@ -54,6 +55,8 @@ pub struct MasterHandles {
     pub workers: Option<Arc<dyn NodeWorkers>>,
     /// Where this node listens for services. `None` if it runs no real tasks.
     pub ports: Option<MachinePorts>,
+    /// Resolves the image tags of releases. `None` on a laptop, where the local engine decides what a tag means.
+    pub tags: Option<Tags>,
     /// Refuses values of secrets that the node itself reads, such as certificates.
     pub check_secret: SecretCheck,
 }
@@ -67,6 +70,7 @@ pub struct Handle {
     secrets: SecretStore,
     operator: Arc<dyn OperatorApi>,
     ports: Option<MachinePorts>,
+    tags: Option<Tags>,
     workers: Option<Arc<dyn NodeWorkers>>,
     /// Held while agents get a list of the images that they must keep.
     image_lists: Arc<Mutex<()>>,
@@ -95,6 +99,7 @@ impl Handle {
         let operator = Arc::clone(&master.operator);
         let ports = master.ports.clone();
         let workers = master.workers.clone();
+        let tags = master.tags.clone();
         let event_loop = ServiceLoop {
             registry: registry.clone(),
             master,
@@ -114,6 +119,7 @@ impl Handle {
             secrets,
             operator,
             ports,
+            tags,
             workers,
             image_lists: Arc::default(),
         })
@@ -204,17 +210,34 @@ impl Handle {
             let agents = Vec::from_iter(state.agents().map(|(_, agent)| &*agent.info));
             ports.check(apply, state.service(), &agents).await?;
         }
+        if let (ProjectChange::Apply(apply), Some(tags)) = (&mut *change, &self.tags) {
+            Box::pin(tags.record_missing(&name, apply)).await;
+        }
         let mut warning = None;
         if matches!(*change, ProjectChange::Rollback(_)) {
             let receipt = receipt_of(call(with(&change, true)).await?)?;
             let state = self.registry.view();
-            warning = release_inputs::check_rollback(self.operator.as_ref(), &state, &name, &receipt).await?;
+            let keys = &self.secrets.keys;
+            warning =
+                release_inputs::check_rollback(self.operator.as_ref(), &state, keys, &name, &receipt).await?;
             // A release that is recorded meanwhile must not change the target.
             *change = ProjectChange::Rollback(Rollback { release: receipt.restores });
         }
         let response = call(with(&change, is_dry_run)).await?;
-        if !is_dry_run && matches!(*change, ProjectChange::Apply(_) | ProjectChange::Rollback(_)) {
-            release_inputs::free_images(&self.operator, &self.registry, &self.image_lists, name);
+        let changes_images = match *change {
+            ProjectChange::Apply(_) | ProjectChange::Rollback(_) => true,
+            // The deletion itself reaches only the agents that have run the project.
+            ProjectChange::Delete(_) => self.tags.is_some(),
+            _ => false,
+        };
+        if changes_images && !is_dry_run {
+            release_inputs::update_images(
+                &self.operator,
+                &self.registry,
+                self.tags.clone(),
+                &self.image_lists,
+                name,
+            );
         }
         let Some(warning) = warning else { return Ok(response) };
         let mut receipt = receipt_of(response)?;

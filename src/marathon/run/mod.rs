@@ -7,12 +7,15 @@ mod event_loop;
 mod handle;
 mod machine_ports;
 mod prober;
+mod registry_logins;
 mod release_inputs;
 mod requests;
 mod secrets;
+mod tags;
 mod waiting_requests;
 
 pub use handle::{Handle, MasterHandles};
 pub use machine_ports::{MachinePorts, PortHolder};
 pub use prober::{NetworkProber, Prober};
 pub use secrets::SecretCheck;
+pub use tags::Tags;

@@ -11,13 +11,16 @@ use mesita_api::interfaces::OperatorApi;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::Receipt;
 use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
-use mesita_api::secrets::SecretValue;
 use mesita_controllers::{InputsVerdict, RestoredService, kept_images, restored_services};
+use mesita_crypto::secrets::SecretKeys;
 use mesita_registry::core::{Standing, State};
 use mesita_registry::run::Registry;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::Tags;
+use super::registry_logins::RegistryLogins;
+use super::secrets::open;
 use crate::core::{ImageLoad, ImageLoadOutcome};
 
 /// Time in which an agent must answer. It may have to pull an image, and clients give up after 30 s.
@@ -48,33 +51,36 @@ async fn ask(operator: &dyn OperatorApi, agent_id: &str, inputs: ReleaseInputs) 
     }
 }
 
-/// The logins for the registries of a load, by the names of their secrets.
+/// The request for a load. An image that names no secret with credentials gets the stored ones for its registry.
 ///
 /// # Errors
-/// Those of `open`, which decrypts a secret.
-pub(super) fn logins_for(
+/// A secret cannot be decrypted.
+pub(super) fn load_request(
     load: &ImageLoad,
-    open: impl Fn(&str) -> Result<SecretValue, MarathonError>,
-) -> Result<BTreeMap<String, SecretValue>, MarathonError> {
-    let mut logins = BTreeMap::new();
-    for name in load.images.iter().filter_map(|image| image.login_secret.as_deref()) {
-        logins.insert(name.to_owned(), open(name)?);
+    project: Option<&str>,
+    stored: RegistryLogins<'_>,
+) -> Result<ReleaseInputs, MarathonError> {
+    let mut inputs = ReleaseInputs { permissions: load.permissions.clone(), ..Default::default() };
+    for image in &load.images {
+        let login = match &image.login_secret {
+            Some(name) => Some(open(stored.secrets, stored.keys, name)?),
+            None => stored.of(project, &image.name)?,
+        };
+        let mut image = image.clone();
+        if let Some(login) = login {
+            inputs.logins.insert(image.login_secret.get_or_insert_with(|| image.name.clone()).clone(), login);
+        }
+        inputs.preloads.insert(image);
     }
-    Ok(logins)
+    Ok(inputs)
 }
 
 /// Has an agent load images into its engine.
 pub(super) async fn load_images(
     operator: &dyn OperatorApi,
     load: &ImageLoad,
-    logins: BTreeMap<String, SecretValue>,
+    inputs: ReleaseInputs,
 ) -> ImageLoadOutcome {
-    let inputs = ReleaseInputs {
-        permissions: load.permissions.clone(),
-        preloads: load.images.clone(),
-        logins,
-        ..Default::default()
-    };
     match ask(operator, &load.agent_id, inputs).await {
         Ok(missing) => {
             missing.by_service.into_values().next().map_or(ImageLoadOutcome::Loaded, ImageLoadOutcome::Failed)
@@ -87,31 +93,39 @@ pub(super) async fn load_images(
     }
 }
 
-/// Lets agents free the images that no restorable release has any more, in the background. The next release repeats that.
-/// Calls take turns at `order`, and read the releases only then, so that no list of images overtakes a newer one.
-pub(super) fn free_images(
+/// Lets agents free the images that no restorable release has any more, and get those of the present one, in the background.
+/// The next release repeats that. Calls wait for each other at `order`, and read the releases only then, so that no list of
+/// images overtakes a newer one.
+pub(super) fn update_images(
     operator: &Arc<dyn OperatorApi>,
     registry: &Registry,
+    tags: Option<Tags>,
     order: &Arc<Mutex<()>>,
     project: String,
 ) {
-    if registry.view().service().projects().restorable(&project).nth(1).is_none() {
+    if tags.is_none() && registry.view().service().projects().restorable(&project).nth(1).is_none() {
         return;
     }
     let operator = Arc::clone(operator);
     let registry = registry.clone();
     let order = Arc::clone(order);
     tokio::spawn(async move {
-        let _turn = order.lock().await;
+        let turn = order.lock().await;
         let state = registry.view();
         let kept_images = kept_images(state.service(), &project);
         let inputs = ReleaseInputs { project: project.clone(), kept_images, ..Default::default() };
-        let asking = reachable_agents(&state, &project).into_iter().map(async |agent| {
+        let mut agents = reachable_agents(&state, &project);
+        agents.extend(tags.iter().flat_map(|tags| tags.keeping_agents(&project)));
+        let asking = agents.into_iter().map(async |agent| {
             if let Err(problem) = ask(operator.as_ref(), &agent, inputs.clone()).await {
                 tracing::debug!(%problem, %agent, %project, "images of forgotten releases stay for now");
             }
         });
         join_all(asking).await;
+        drop((turn, state));
+        if let Some(tags) = tags {
+            tags.distribute(&project).await;
+        }
     });
 }
 
@@ -123,11 +137,12 @@ pub(super) fn free_images(
 pub(super) async fn check_rollback(
     operator: &dyn OperatorApi,
     state: &State,
+    keys: &SecretKeys,
     project: &str,
     dry_run: &Receipt,
 ) -> Result<Option<String>, MarathonError> {
     let services = restored_services(state.service(), project, dry_run);
-    let problem = match check_services(operator, state, project, &services).await {
+    let problem = match check_services(operator, state, keys, project, &services).await {
         InputsVerdict::Complete => return Ok(None),
         InputsVerdict::Unchecked(warning) => return Ok(Some(warning)),
         InputsVerdict::Unanswered(problem) => format!("{problem}; try again"),
@@ -159,9 +174,19 @@ pub(super) async fn until_answered<F: Future<Output = InputsVerdict>>(
 pub(super) async fn check_services(
     operator: &dyn OperatorApi,
     state: &State,
+    keys: &SecretKeys,
     project: &str,
     services: &BTreeMap<String, RestoredService>,
 ) -> InputsVerdict {
+    let stored = RegistryLogins { secrets: state.service().secrets(), keys };
+    let mut logins = BTreeMap::new();
+    for image in services.values().map(|service| &service.inputs.image) {
+        match stored.of(Some(project), image) {
+            Ok(login) => logins.extend(login.map(|login| (image.clone(), login))),
+            // The node probably has the image. If not, it reports that the registry needs credentials.
+            Err(problem) => tracing::warn!(%problem, "a rollback cannot pull its image"),
+        }
+    }
     let kept_images = kept_images(state.service(), project);
     let mut asking = Vec::new();
     for agent in reachable_agents(state, project) {
@@ -173,6 +198,7 @@ pub(super) async fn check_services(
                 project: project.to_owned(),
                 kept_images: kept_images.clone(),
                 needed,
+                logins: logins.clone(),
                 ..Default::default()
             };
             asking.push(async move {

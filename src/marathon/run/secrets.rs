@@ -13,6 +13,7 @@ use mesita_messages::{Document, TypedResponse};
 use mesita_registry::run::Registry;
 use mesita_state::Secrets;
 
+use super::registry_logins::RegistryLogins;
 use super::requests::{check_version, no_secret};
 
 /// Longest time for which a request waits for the key. The first secret needs a new one, which a majority of the
@@ -135,7 +136,7 @@ pub(super) fn add_values(call: &mut scheduler::Call, secrets: &Secrets, keys: &S
     launched_tasks(call).for_each(|task| add_task_values(task, secrets, keys));
 }
 
-/// Does that in one task.
+/// Does that in one task, and adds the credentials for its image.
 pub(super) fn add_task_values(task: &mut v1::TaskInfo, secrets: &Secrets, keys: &SecretKeys) {
     for secret in secrets_of(task) {
         let Some(reference) = &secret.reference else { continue };
@@ -144,6 +145,7 @@ pub(super) fn add_task_values(task: &mut v1::TaskInfo, secrets: &Secrets, keys: 
             Err(problem) => tracing::error!(%problem, "a task cannot get its secret"),
         }
     }
+    RegistryLogins { secrets, keys }.add_to(task);
 }
 
 fn launched_tasks(call: &mut scheduler::Call) -> impl Iterator<Item = &mut v1::TaskInfo> {

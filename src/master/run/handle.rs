@@ -22,6 +22,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 use mesita_base::spawn::BackgroundJobs;
+use mesita_messages::tag_resolution::{AgentImages, ImageCall, ImageCallEnvelope, ImageReply};
 use mesita_registry::run::{ProposeError, Registry, run_while_leading};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
@@ -44,6 +45,8 @@ const TO_AGENT_CHANNEL_CAPACITY: usize = 256;
 const AGENT_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for the removal of a volume, which can hold many files. Clients wait a little longer.
 const VOLUME_REMOVAL_TIMEOUT: Duration = Duration::from_secs(25);
+/// Time in which an agent must answer a call about images. It reports a pending result after 3 s.
+const IMAGE_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of messages of one agent that wait for the master's loop.
 const FROM_AGENT_CHANNEL_CAPACITY: usize = 1_024;
 
@@ -272,6 +275,20 @@ impl OperatorApi for Handle {
 
     async fn read(&self, document: Document, _principal: Principal) -> Result<Pieces, ApiError> {
         self.documents.render(document, || self.snapshot()).await
+    }
+}
+
+impl AgentImages for Handle {
+    fn call_images(&self, agent_id: &str, call: ImageCall) -> BoxFuture<'_, Result<ImageReply, ApiError>> {
+        let agent_id = AgentId::new(agent_id);
+        let envelope = serde_json::json!(ImageCallEnvelope { image_call: Some(call) });
+        let call = AgentCall { prune: Some(envelope.to_string()), ..AgentCall::default() };
+        Box::pin(async move {
+            let answer = self.call_agent(agent_id, call, IMAGE_CALL_TIMEOUT).await?;
+            serde_json::from_slice(&answer).map_err(|_| {
+                ApiError::NotImplemented("the agent runs an earlier version of mesita".to_owned())
+            })
+        })
     }
 }
 

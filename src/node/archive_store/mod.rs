@@ -3,7 +3,7 @@
 //!
 //! An image takes this way:
 //!
-//! 1. `images::archives::keep_image` has the engine save the image, and `images::saved_image::divided` makes an archive
+//! 1. `images::archives::keep_image` gets the image out of the engine, and `images::export` makes an archive
 //!    of each large layer and one of the rest. The leading master gets those that it lacks, in parts. The last part
 //!    completes an archive if its digest is right (`store::complete`). Then `uploads::put_image` lets the registry
 //!    record the name of the image with its archives and its architectures (`messages::images::ImageRecord`).

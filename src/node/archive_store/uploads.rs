@@ -55,6 +55,16 @@ impl LayersApi for ArchiveUploads {
         })
     }
 
+    fn known_layers(&self) -> BoxFuture<'_, Result<BTreeSet<ArchiveId>, ApiError>> {
+        Box::pin(async move {
+            let state = self.registry.view();
+            check_knows_layers(&state)?;
+            let layers = state.service().images().layers();
+            let missing = self.store.missing(layers.clone()).await.map_err(refused)?;
+            Ok(&layers - &missing)
+        })
+    }
+
     fn processors(&self) -> Result<Vec<Processor>, ApiError> {
         let state = self.registry.view();
         check_knows_layers(&state)?;

@@ -7,11 +7,15 @@ use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnu
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::ProjectStatus;
+use mesita_client::cluster::options::ClusterOptions;
+use mesita_client::local::project::Project;
 use mesita_client::services::names::service_of;
 use mesita_client::{ClientError, Result};
 use mesita_compose::apps::app_id;
 use mesita_docker::containerizer::labels;
-use mesita_docker::engine::{Engine, ReadContainers as _, explain, is_absent};
+use mesita_docker::engine::{Engine, ReadContainers as _, explain, is_absent, unconnected_client};
+
+use crate::cluster_search::{ProjectCluster, is_remote};
 
 /// The error for a request that the engine has refused.
 pub fn engine_error(error: bollard::errors::Error) -> ClientError {
@@ -107,6 +111,8 @@ pub struct ProjectContainers {
     pub client: Docker,
     /// The name of the project.
     pub project: String,
+    /// False if this machine has no engine. It then has no containers either.
+    has_engine: bool,
 }
 
 impl ProjectContainers {
@@ -116,7 +122,31 @@ impl ProjectContainers {
     /// No engine answers.
     pub async fn connect(project: &str) -> Result<Self> {
         let client = Engine::default().client().await.map_err(ClientError::of)?.clone();
-        Ok(Self { client, project: project.to_owned() })
+        Ok(Self { client, project: project.to_owned(), has_engine: true })
+    }
+
+    /// The containers of another project in the same engine.
+    #[must_use]
+    pub fn of_project(&self, project: &str) -> Self {
+        Self { project: project.to_owned(), ..self.clone() }
+    }
+
+    /// Like [`ProjectContainers::connect`], but a cluster on other machines needs no engine here.
+    ///
+    /// # Errors
+    /// No engine answers, and the cluster would use it.
+    pub(crate) async fn connect_for(project: &Project, options: &ClusterOptions) -> Result<Self> {
+        let name = project.name.as_deref().unwrap_or_default();
+        let error = match Self::connect(name).await {
+            Ok(engine) => return Ok(engine),
+            Err(error) => error,
+        };
+        let Some(address) = &options.addr else { return Err(error) };
+        if !is_remote(&ProjectCluster::named(address, project, options)?.target) {
+            return Err(error);
+        }
+        let client = unconnected_client().map_err(ClientError::of)?;
+        Ok(Self { client, project: name.to_owned(), has_engine: false })
     }
 
     /// All containers, running or not, in the order of their services and numbers. Those that were deployed through `/v2` have
@@ -125,6 +155,9 @@ impl ProjectContainers {
     /// # Errors
     /// The engine does not answer.
     pub async fn list(&self) -> Result<Vec<ServiceContainer>> {
+        if !self.has_engine {
+            return Ok(Vec::new());
+        }
         let (mut listed, more) =
             tokio::try_join!(self.with_label(compose_labels::PROJECT), self.with_label(labels::PROJECT))?;
         listed.extend(more);

@@ -15,6 +15,7 @@ use mesita_client::services::projects::ProjectClient;
 use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Loaded};
+use mesita_images::for_nodes::ImagePolicy;
 
 use super::existing::{ExistingProject, finder};
 use super::follow::{self, Follower};
@@ -39,6 +40,8 @@ use crate::{cluster_search, rollout, start, volume_origin};
 pub struct ApplyOptions {
     /// The services, and what happens to their containers.
     pub release: ReleaseOptions,
+    /// What the flags say about images on nodes. On a laptop, the caller provides the images.
+    pub images: ImagePolicy,
     /// Whether the services that the named ones depend on are left alone.
     pub skips_dependencies: bool,
     /// Whether orphans get no warning.
@@ -124,26 +127,30 @@ impl<'a> PreparedApply<'a> {
         if target.is_none_or(cluster_search::uses_this_engine) {
             prerequisites::check_shared(&loaded.project, &containers)?;
         }
-        Box::pin(provide_images(&mut loaded.project)).await?;
+        let for_images = Definitions::of_compose(loaded.clone()).with_images(options.images.clone());
+        let nodes = Box::pin(for_images.choose_images(target, session.is_dry_run, session.reporter)).await?;
+        let chosen = nodes.as_ref().map(|nodes| &nodes.images);
+        if nodes.is_none() {
+            Box::pin(provide_images(&mut loaded.project)).await?;
+        }
         if target.is_none_or(cluster_search::uses_this_engine) {
             Box::pin(replace_volumes(session, &engine, &loaded.project, options.replaces_volumes)).await?;
         }
         let unchecked = if options.release.goal == Goal::Created || session.is_dry_run {
             None
         } else {
-            Box::pin(prerequisites::without_unchecked(&mut loaded, session.reporter)).await?
+            Box::pin(prerequisites::without_unchecked(&mut loaded, chosen, session.reporter)).await?
         };
         options.release.acts_as_compose = true;
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
-        options.release.remote = target.cloned().filter(cluster_search::is_remote);
         options.release.labels.extend(file_labels(&options.env_files, &loaded));
         let mut files = None;
         let (apps, secrets) = if session.is_dry_run {
-            (Box::pin(release::preview_apps(&loaded.project)).await?, ProjectSecrets::default())
+            (Box::pin(release::preview_apps(&loaded.project, chosen)).await?, ProjectSecrets::default())
         } else {
-            let definitions = Definitions::of_compose(loaded.clone(), options.release.rebuilds);
+            let definitions = Definitions::of_compose(loaded.clone());
             files = definitions.hold_files();
-            Box::pin(definitions.into_apps_for(target, session.reporter)).await?
+            Box::pin(definitions.into_apps_on(target, nodes, session.reporter)).await?
         };
         let apply = Box::pin(release::assemble(&loaded, apps.clone(), &options.release)).await?;
         let graph = ServiceGraph::of_project(&loaded.project);
@@ -290,7 +297,7 @@ impl<'a> PreparedApply<'a> {
         if session.is_dry_run || self.apply.services.is_empty() {
             return finder.running().await;
         }
-        let definitions = Definitions::of_compose(self.loaded.clone(), false);
+        let definitions = Definitions::of_compose(self.loaded.clone());
         if containers.is_empty() {
             volume_origin::take_over(&definitions, session.reporter).await?;
         }

@@ -60,11 +60,11 @@ impl<'a> ExistingProject<'a> {
         name: String,
         files: Option<reader::Project>,
     ) -> Result<Self> {
-        let engine = ProjectContainers::connect(&name).await?;
         let project = match &files {
             Some(files) => Project::of_compose(name, &files.folder),
             None => Project { name: Some(name), folder: PathBuf::new() },
         };
+        let engine = ProjectContainers::connect_for(&project, session.cluster).await?;
         let lock = finder(session, &project, &[]).lock().await?;
         let mut containers = engine.list().await?;
         let finder = finder(session, &project, &containers);

@@ -9,6 +9,7 @@ use mesita_api::task_labels::SERVICE;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::model::{Condition, HealthTest, NetworkMode, Service, SharedNamespace};
 use mesita_compose::reader::{Loaded, Project};
+use mesita_images::for_nodes::ChosenImages;
 
 use crate::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
 use crate::release;
@@ -65,6 +66,7 @@ pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> 
 /// require one are disabled, and the result names such a dependency.
 pub(super) async fn without_unchecked(
     loaded: &mut Loaded,
+    chosen: Option<&ChosenImages>,
     reporter: &dyn Reporter,
 ) -> Result<Option<String>> {
     let services = &loaded.project.services;
@@ -82,7 +84,7 @@ pub(super) async fn without_unchecked(
         return Ok(None);
     }
     // Their images may have one.
-    for workload in Box::pin(release::preview_apps(&loaded.project)).await? {
+    for workload in Box::pin(release::preview_apps(&loaded.project, chosen)).await? {
         let has_check = workload.as_app().is_some_and(|app| !app.health_checks.is_empty());
         if has_check && let Some(name) = workload.label(SERVICE) {
             unchecked.remove(name);

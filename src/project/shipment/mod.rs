@@ -1,7 +1,8 @@
 //! Deploys to nodes, one or many. Their containers find neither the images nor the files of this machine, so
 //! [`Shipment::adapt`] gives them to the masters, and changes the apps accordingly:
 //!
-//! - An image that no registry has gets a *pinned* name, which means exactly this content, such as `web:mesita-0123456789abcdef`.
+//! - Each service records the image that was chosen for it ([`mesita_images::for_nodes`]). An image of this machine gets a
+//!   *pinned* name, which means exactly this content, such as `web:mesita-0123456789abcdef`.
 //! - A file or folder of the project becomes an archive, which the host path of the volume names.
 //!
 //! So each change of an image or a file is a change of the app. `secrets` puts the secrets of the project into
@@ -10,27 +11,26 @@
 mod mounts;
 mod secrets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mesita_agent::containerizer::pack_reproducibly;
-use mesita_api::archives::{SnapshotPath, pin_of, pinned_image};
-use mesita_api::docker::{Parameter, repository, with_tag};
-use mesita_api::interfaces::archives::{DescribeImageRequest, Pull};
-use mesita_api::kept_container::compose_labels;
-use mesita_api::marathon::{App, Pod, Volume};
+use mesita_api::archives::SnapshotPath;
+use mesita_api::docker::Parameter;
+use mesita_api::marathon::{App, Volume};
 use mesita_api::secrets::MAX_SECRET_BYTES;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, ProgressDisplay, Reporter, Result};
-use mesita_compose::apps::{HostPathKind, shared_mount, unpublished_images};
+use mesita_compose::apps::{HostPathKind, shared_mount};
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
-use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
-use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of, local_pin};
+use mesita_docker::engine::Engine;
+use mesita_images::archives::{ClusterArchives, DeployedApp, archive_of};
+use mesita_images::for_nodes::{ChosenImage, ChosenImages};
 use mesita_os::file_ranges::FileRanges;
 
 use self::mounts::{Delivery, DeployContext, Mount};
@@ -68,15 +68,11 @@ pub struct Shipment<'a> {
     engine: Engine,
     /// Shows the progress. `None` if nothing is sent: then the result only says how the apps would look.
     display: Option<Box<dyn ProgressDisplay>>,
-    /// The images that no registry has, each with its tag.
-    unpublished: BTreeSet<String>,
-    /// The ids of the images that the project builds, by name. Another project may build under the same name meanwhile.
-    built: BTreeMap<String, String>,
-    /// The pinned names that were found so far, by image.
-    pins: BTreeMap<String, String>,
-    /// The images that the machines pull.
-    pulled: BTreeSet<String>,
-    /// The apps of the cluster, if the new ones come from a project.
+    /// The images of the project's services.
+    images: &'a ChosenImages,
+    /// The pinned names of the images that the masters have received.
+    sent: BTreeSet<String>,
+    /// The deployed apps of the project.
     deployed: Vec<DeployedApp>,
     context: DeployContext,
     /// What works differently than the user may expect.
@@ -92,9 +88,10 @@ impl<'a> Shipment<'a> {
         archives: &'a ClusterArchives,
         target: &Target,
         project: Option<&'a Project>,
+        images: &'a ChosenImages,
         reporter: &dyn Reporter,
     ) -> Result<Self> {
-        let preview = Self::preview(archives, target, project).await?;
+        let preview = Self::preview(archives, target, project, images).await?;
         Ok(Self { display: Some(reporter.progress()), ..preview })
     }
 
@@ -106,6 +103,7 @@ impl<'a> Shipment<'a> {
         archives: &'a ClusterArchives,
         target: &Target,
         project: Option<&'a Project>,
+        images: &'a ChosenImages,
     ) -> Result<Self> {
         let context = deploy_context(archives, target, project);
         let mut shipment = Self {
@@ -114,10 +112,8 @@ impl<'a> Shipment<'a> {
             folders: Vec::new(),
             engine: Engine::default(),
             display: None,
-            unpublished: BTreeSet::new(),
-            built: BTreeMap::new(),
-            pins: BTreeMap::new(),
-            pulled: BTreeSet::new(),
+            images,
+            sent: BTreeSet::new(),
             deployed: Vec::new(),
             context,
             warnings: Vec::new(),
@@ -126,15 +122,9 @@ impl<'a> Shipment<'a> {
             // Configs that are no files of the user are in the state directory.
             let state_directory = ProjectState::mapping_options(project)?.state_directory;
             shipment.folders = vec![project.folder.clone(), state_directory];
-            shipment.unpublished = unpublished_images(project);
-            shipment.deployed = archives.deployed_apps().await?;
+            shipment.deployed = archives.deployed_apps(&project.name).await?;
         }
         Ok(shipment)
-    }
-
-    /// Sends these images for the names that the project builds.
-    pub(crate) fn with_built(self, built: BTreeMap<String, String>) -> Self {
-        Self { built, ..self }
     }
 
     /// Ends the display of the progress. Returns what works differently than the user may expect.
@@ -151,39 +141,32 @@ impl<'a> Shipment<'a> {
     /// An image or a file is missing or too large, or the masters do not take it.
     pub async fn adapt(&mut self, workload: &mut Workload) -> Result<()> {
         match workload {
-            Workload::App(app) => self.adapt_app(app, None).await,
-            Workload::Pod(pod) => self.adapt_pod(pod).await,
-        }
-    }
-
-    async fn adapt_pod(&mut self, pod: &mut Pod) -> Result<()> {
-        for container in &mut pod.containers {
-            if let Some(image) = &mut container.image
-                && let Some(pinned) = self.pin(&image.id, None).await?
-            {
-                image.id = pinned;
+            Workload::App(app) => self.adapt_app(app).await,
+            Workload::Pod(pod) => {
+                let images = pod.containers.iter_mut().filter_map(|container| container.image.as_mut());
+                images.for_each(|image| self.use_loaded_image(&mut image.id));
+                Ok(())
             }
         }
-        Ok(())
     }
 
-    /// [`Shipment::adapt`] for an app. A preview keeps the `running_image` of the deployed app if this machine lacks the image.
+    /// [`Shipment::adapt`] for an app.
     ///
     /// # Errors
     /// The same as those of [`Shipment::adapt`].
-    pub async fn adapt_app(&mut self, app: &mut App, running_image: Option<&str>) -> Result<()> {
-        if let Some(docker) = docker_of_mut(app)
-            && let Some(pinned) = self.pin(&docker.image, running_image).await?
-        {
-            docker.image = pinned;
-        }
+    pub async fn adapt_app(&mut self, app: &mut App) -> Result<()> {
         // The host paths in a Marathon definition are those of the machines that run the tasks.
         if self.project.is_none_or(|project| app.labels.get(PROJECT) != Some(&project.name)) {
+            docker_of_mut(app).into_iter().for_each(|docker| self.use_loaded_image(&mut docker.image));
             return Ok(());
         }
         let service = app.labels.get(SERVICE).unwrap_or(&app.id).clone();
         if self.archives.status.has_several_machines {
             check_shares_nothing(&service, app)?;
+        }
+        if let Some(image) = self.images.services.get(&service) {
+            image.record.record_in(app);
+            self.send_image(image).await?;
         }
         let Some(container) = &mut app.container else { return Ok(()) };
         for volume in &mut container.volumes {
@@ -200,127 +183,21 @@ impl<'a> Shipment<'a> {
         Ok(())
     }
 
-    /// The name under which every machine has an image. `None` if the image comes from a registry.
-    async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>> {
-        let name = with_tag(image);
-        if self.context.is_on_only_node && !self.context.has_cluster_backup && self.runs_unpinned(image).await
-        {
-            return Ok(None);
+    /// Replaces the name that `mesita image load` has given an image by its pinned name.
+    fn use_loaded_image(&self, name: &mut String) {
+        if let Some(loaded) = self.archives.image_with_alias(name) {
+            name.clone_from(&loaded.name);
         }
-        if let Some(pinned) = self.pins.get(&name) {
-            return Ok(Some(pinned.clone()));
-        }
-        if !self.unpublished.contains(&name) {
-            // `mesita image load` has given the masters an image under this name.
-            if let Some(kept) = self.archives.image_with_alias(image) {
-                return Ok(Some(kept.name.clone()));
-            }
-            if self.project.is_none() || self.pulled.contains(&name) || !self.is_only_here(image).await? {
-                self.check_local_image(image).await?;
-                self.pulled.insert(name);
-                return Ok(None);
-            }
-        }
-        let pinned = match &mut self.display {
-            Some(display) => {
-                let id = self.built.get(&name).map(String::as_str);
-                Some(self.archives.keep_image(&self.engine, image, id, &[], &mut **display).await?)
-            }
-            None => preview_pin(&self.engine, image, running_image).await,
-        };
-        if let Some(pinned) = &pinned {
-            self.pins.insert(name, pinned.clone());
-        }
-        Ok(pinned)
     }
 
-    /// Refuses an image of the only node's own engine that is built for another processor.
-    async fn check_local_image(&self, image: &str) -> Result<()> {
-        // Without an engine, the node reports what it lacks.
-        if self.context.is_on_only_node
-            && self.project.is_some()
-            && let Ok(client) = self.engine.client().await
-        {
-            self.archives.check_architectures(client, image).await?;
+    /// Gives the masters an image that comes from this machine.
+    async fn send_image(&mut self, image: &ChosenImage) -> Result<()> {
+        let (Some(local), Some(display)) = (&image.upload, &mut self.display) else { return Ok(()) };
+        if self.sent.insert(local.pinned().to_owned()) {
+            let client = self.engine.client().await.map_err(ClientError::of)?;
+            Box::pin(self.archives.keep_image(client, local, &[], &mut **display)).await?;
         }
         Ok(())
-    }
-
-    /// The deployed apps of the project.
-    fn own_apps(&self) -> Vec<&DeployedApp> {
-        let name = self.project.map(|project| &project.name);
-        self.deployed.iter().filter(|app| app.labels.get(PROJECT) == name).collect()
-    }
-
-    /// Whether a service of the project has this very image of this engine under its own name. With a pinned name, it would
-    /// restart although nothing has changed.
-    async fn runs_unpinned(&self, image: &str) -> bool {
-        let name = with_tag(image);
-        let users = self.own_apps().into_iter().filter(|app| app.image().as_ref() == Some(&name));
-        let recorded: Vec<String> = users
-            .filter_map(|app| pinned_image(image, &app.container_label(compose_labels::IMAGE)?))
-            .collect();
-        // The later steps report an engine that does not answer.
-        !recorded.is_empty()
-            && local_pin(&self.engine, image)
-                .await
-                .is_ok_and(|own| own.is_some_and(|own| recorded.contains(&own)))
-    }
-
-    /// Has the cluster get the image that this machine has from a registry, unless the project runs it already. Otherwise a node
-    /// would start the older image that it has under the name, or stop a service and then fail to pull. Returns false if the
-    /// cluster cannot pull the image.
-    async fn is_pulled_by_cluster(&self, image: &str) -> Result<bool> {
-        if self.context.is_on_only_node || self.display.is_none() || self.runs_unpinned(image).await {
-            return Ok(true);
-        }
-        let name = with_tag(image);
-        let is_update = self.own_apps().iter().any(|app| app.image().as_ref() == Some(&name));
-        let mut services = self.project.iter().flat_map(|project| project.services.values());
-        let service = services.find(|service| service.image.as_deref() == Some(image));
-        let request = DescribeImageRequest {
-            name: image.to_owned(),
-            platform: service.and_then(|service| service.platform.clone()),
-            pull: if is_update { Pull::Always } else { Pull::Missing },
-        };
-        self.archives.pull(&request).await
-    }
-
-    /// Whether the nodes would look for an image in a registry in vain, for example because the user built or loaded it.
-    ///
-    /// Another name for the same image would restart its services. So an image that runs keeps its name when its registry
-    /// goes away or comes back.
-    async fn is_only_here(&mut self, image: &str) -> Result<bool> {
-        let running = self.deployed.iter().filter(|app| app.tasks_running > 0);
-        let running: BTreeSet<String> = running.filter_map(DeployedApp::image).collect();
-        // Without an engine or without the image, this machine has nothing to send.
-        let Ok(Some(pinned)) = local_pin(&self.engine, image).await else { return Ok(false) };
-        if running.contains(&pinned) {
-            return Ok(true);
-        }
-        let origin =
-            async { origin_of(self.engine.client().await?, image, &RegistryLogins::of_user()).await };
-        let problem = match origin.await {
-            Ok(ImageOrigin::Registry) => return Ok(!self.is_pulled_by_cluster(image).await?),
-            Ok(ImageOrigin::Local) => return Ok(true),
-            Ok(ImageOrigin::Unknown(problem)) => problem,
-            Err(problem) => {
-                self.warnings.push(format!("the machines pull {image}, because the image of this machine cannot be inspected: {problem}"));
-                return Ok(false);
-            }
-        };
-        // An image that this machine has changed since the last deployment must reach the nodes.
-        let is_recorded = |app: &&DeployedApp| {
-            app.image() == Some(with_tag(image)) && app.container_label(compose_labels::IMAGE).is_some()
-        };
-        let has_changed = self.own_apps().iter().any(is_recorded) && !self.runs_unpinned(image).await;
-        let runs = running.contains(&with_tag(image)) && !has_changed;
-        if runs {
-            self.warnings.push(format!(
-                "the machines keep their own {image}, because its registry does not say whether the image of this machine is the same ({problem}); `mesita image load {image}` sends this one"
-            ));
-        }
-        Ok(!runs)
     }
 
     fn is_secret_in_place(&self, service: &str, volume: &Volume) -> bool {
@@ -407,8 +284,9 @@ impl<'a> Shipment<'a> {
             is_file: path.is_file(),
             is_empty: kind == HostPathKind::EmptyFolder,
             is_written: is_written || !is_read_only,
-            deployed: relative
-                .and_then(|relative| mounts::deployed_path(&self.own_apps(), service, relative)),
+            deployed: relative.and_then(|relative| {
+                mounts::deployed_path(&Vec::from_iter(&self.deployed), service, relative)
+            }),
         }
     }
 
@@ -422,16 +300,6 @@ impl<'a> Shipment<'a> {
         }
         Ok(SnapshotPath { archive, name })
     }
-}
-
-/// The pinned name that a deployment would give an image.
-async fn preview_pin(engine: &Engine, image: &str, running_image: Option<&str>) -> Option<String> {
-    if let Ok(Some(pinned)) = local_pin(engine, image).await {
-        return Some(pinned);
-    }
-    // Without an engine or before the first build, an image does not count as changed.
-    let is_its_pin = |running: &&str| pin_of(running).is_some() && repository(running) == repository(image);
-    running_image.filter(is_its_pin).map(str::to_owned)
 }
 
 fn pack_error(path: &Path, error: &io::Error) -> ClientError {

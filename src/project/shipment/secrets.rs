@@ -20,6 +20,7 @@ use mesita_compose::apps::take_secrets_from_store;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::FileContent;
 use mesita_images::archives::ClusterArchives;
+use mesita_messages::registry_logins::LoginScope;
 
 use super::deploy_context;
 use super::mounts::DeployContext;
@@ -30,12 +31,19 @@ use crate::replaced_secrets::ReplacedSecrets;
 pub(crate) struct ProjectSecrets(BTreeMap<String, SecretValue>);
 
 impl ProjectSecrets {
-    /// Reads the values, and lets the services get them from the store.
+    /// Reads the values, and lets the services get them from the store. `logins` has credentials for the nodes, by registry.
     ///
     /// # Errors
     /// A secret cannot be read.
-    pub(crate) fn take(project: &mut Project, archives: &ClusterArchives, target: &Target) -> Result<Self> {
-        let mut values = BTreeMap::new();
+    pub(crate) fn take(
+        project: &mut Project,
+        archives: &ClusterArchives,
+        target: &Target,
+        logins: &BTreeMap<String, SecretValue>,
+    ) -> Result<Self> {
+        let name_of = |registry: &str| LoginScope::Deploy(&project.name).secret_name(registry);
+        let mut values: BTreeMap<_, _> =
+            logins.iter().map(|(registry, login)| (name_of(registry), login.clone())).collect();
         for (name, content) in secrets_for_store(project, archives, target) {
             if let Some(value) = value_of(content)? {
                 values.insert(name, SecretValue::new(value));

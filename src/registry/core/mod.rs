@@ -31,7 +31,7 @@ pub use sharing::{Sharing, SharingChange};
 pub use state::{AgentEntry, FrameworkEntry, MAX_REMOVED_FRAMEWORKS, Standing, State};
 
 /// The newest version of commands and snapshots that this program knows.
-pub const VERSION: u32 = 13;
+pub const VERSION: u32 = 14;
 /// The first version with [`Change::ForgetAgents`].
 pub const FORGETS_AGENTS: u32 = 2;
 /// The first version that records masters, the certificate authority and join tokens.
@@ -62,3 +62,5 @@ pub const MOVES_SERVICES: u32 = 11;
 pub const SHARES_BY_QUOTA: u32 = 11;
 /// The first version in which images share the archives of their layers.
 pub const SHARES_LAYERS: u32 = 13;
+/// The first version in which releases record the digests of their images.
+pub const RECORDS_DIGESTS: u32 = 14;

@@ -28,7 +28,7 @@ impl MovePlan {
         let missing = missing(images.collect()).await;
         for service in self.batches.iter_mut().flatten().flat_map(|group| &mut group.services) {
             let error = service.image().and_then(|image| missing.get(image));
-            let problem = error.map(|PullError { image, problem, remedy }| Problem {
+            let problem = error.map(|PullError { image, problem, remedy, .. }| Problem {
                 text: format!("this machine neither has the image {image} nor can pull it: {problem}"),
                 remedy: Some(remedy.clone()),
                 blocks: false,

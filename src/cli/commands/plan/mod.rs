@@ -8,11 +8,11 @@
 //! service, so that it never looks like a change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use clap::Args;
 use mesita_api::marathon::App;
 use mesita_api::projects::ServiceAction;
-use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
@@ -25,34 +25,42 @@ use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
 use mesita_definitions::routes::TAKES_ROUTES_FROM;
 use mesita_definitions::{AppSpec, Group, check_reserved, ids, needed_secrets, role_of_group};
-use mesita_images::archives::ClusterArchives;
+use mesita_images::for_nodes::ChosenImages;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
 use mesita_project::rollout::Rollout;
-use mesita_project::shipment::{Shipment, secrets_for_store};
 use mesita_project::sources::{Definitions, no_definitions};
 use mesita_project::workload::{Workload, documents};
 use mesita_project::{app_files, orphans};
 
+use self::nodes::Nodes;
 use super::plan::pods::PodPlans;
 use crate::options::global::Global;
+use crate::options::images::ImageArgs;
 use crate::options::sources::SourceArgs;
 use crate::preview::changes::{FieldChange, compare, refused_change, replacement};
 use crate::preview::report::{Action, DeploymentPlan, PlannedService};
 use crate::preview::summary::{ServiceSummary, backups};
 
+mod nodes;
 pub(crate) mod pods;
+
+/// Time that registries have, as with the default `--timeout` of `deploy`.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Arguments of `plan`.
 #[derive(Debug, Args)]
 pub(crate) struct Plan {
     #[command(flatten)]
     pub(crate) sources: SourceArgs,
+    #[command(flatten)]
+    images: ImageArgs,
 }
 
 /// Compares the definitions with what runs.
-pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<DeploymentPlan> {
-    let definitions = sources.to_sources().read()?;
+pub(crate) async fn plan(arguments: &Plan, global: &Global) -> Result<DeploymentPlan> {
+    let mut definitions = arguments.sources.to_sources().read()?;
+    arguments.images.apply(&mut definitions.images, REGISTRY_TIMEOUT);
     if definitions.is_empty() {
         return Err(no_definitions("plan"));
     }
@@ -73,11 +81,11 @@ pub(crate) async fn of_definitions(
         Some(cluster) => cluster.definitions(&app_ids(&definitions)).await?,
         None => BTreeMap::new(),
     };
-    let rebuilds = definitions.rebuild;
-    let machines = Nodes::find(cluster.as_ref(), &mut definitions).await?;
+    let rebuilds = definitions.images.rebuild;
+    let machines = Box::pin(Nodes::find(cluster.as_ref().map(|one| &one.client), &mut definitions)).await?;
     let rollout = Rollout::of(&definitions);
-    let (mut wanted, mut warnings) = wanted(definitions, &current).await?;
-    warnings.extend(machines.adapt(&mut wanted, &current).await?);
+    let (mut wanted, mut warnings) = wanted(definitions, &current, machines.images()).await?;
+    warnings.extend(machines.adapt(&mut wanted).await?);
     if let Some(cluster) = &cluster {
         Box::pin(cluster.give_roles_of_groups(wanted.iter_mut().map(|(_, app)| app), &mut pods)).await?;
     }
@@ -92,6 +100,7 @@ pub(crate) async fn of_definitions(
         let apps = wanted.iter().map(|(_, app)| Workload::from(app.clone())).chain(pods.workloads());
         let mut apps: Vec<Workload> = apps.collect();
         restarts = cluster.restarts(&apps).await?;
+        restarts.new_images = machines.new_images();
         take_routes(&mut apps, route_source);
         match Box::pin(rollout.dry_run(&cluster.client, &apps)).await {
             Ok(Some(receipt)) => {
@@ -162,6 +171,8 @@ fn shown_action(action: ServiceAction) -> Action {
 struct Restarts {
     /// Their image was built again under the same name.
     rebuilt: Vec<String>,
+    /// Their tag means another image on nodes, by the name of the service.
+    new_images: BTreeMap<String, FieldChange>,
     /// One of their secrets or configs has another content.
     changed_content: Vec<String>,
     /// Their task ended, and only a deployment starts it again.
@@ -282,69 +293,8 @@ impl ComparedCluster {
             changed_content,
             rebuilt: self.client.apps_with_rebuilt_images(apps, &self.services).await?,
             ended: self.client.apps_with_ended_tasks(apps, &self.services).await?,
-            followers: BTreeMap::new(),
+            ..Restarts::default()
         })
-    }
-}
-
-/// The nodes of the cluster, which need images and files of this machine. `deploy` changes the apps for them.
-#[derive(Default)]
-struct Nodes {
-    /// Their masters. `None` for a cluster on a laptop.
-    masters: Option<(ClusterArchives, Target)>,
-    /// The compose project.
-    project: Option<reader::Project>,
-    /// The secrets of the project, which `deploy` puts into the store of the cluster.
-    own_secrets: Vec<String>,
-    /// Those of them that have another value in the store.
-    changed_secrets: BTreeSet<String>,
-}
-
-impl Nodes {
-    /// Finds out whether there are any. Then the services get their secrets from the store of the cluster.
-    async fn find(cluster: Option<&ComparedCluster>, definitions: &mut Definitions) -> Result<Self> {
-        let Some(cluster) = cluster else { return Ok(Self::default()) };
-        let target = cluster.client.target().clone();
-        let Some(archives) = ClusterArchives::of(&target).await? else { return Ok(Self::default()) };
-        let mut project = None;
-        let mut own_secrets = Vec::new();
-        let mut changed_secrets = BTreeSet::new();
-        if let Some(loaded) = &mut definitions.compose {
-            for (name, content) in secrets_for_store(&mut loaded.project, &archives, &target) {
-                if cluster.client.has_other_secret(&name, content).await? {
-                    changed_secrets.insert(name.clone());
-                }
-                own_secrets.push(name);
-            }
-            project = Some(loaded.project.clone());
-        }
-        Ok(Self { masters: Some((archives, target)), project, own_secrets, changed_secrets })
-    }
-
-    /// Changes the apps as `deploy` does, without sending anything. Returns warnings.
-    async fn adapt(
-        &self,
-        wanted: &mut [(ServiceSummary, App)],
-        current: &BTreeMap<String, App>,
-    ) -> Result<Vec<String>> {
-        let Some((archives, target)) = &self.masters else { return Ok(Vec::new()) };
-        let mut shipment = Shipment::preview(archives, target, self.project.as_ref()).await?;
-        for (_, app) in wanted {
-            let running = current.get(&app.id).and_then(|app| app.container.as_ref()?.docker.as_ref());
-            shipment.adapt_app(app, running.map(|docker| docker.image.as_str())).await?;
-        }
-        Ok(shipment.finish())
-    }
-
-    /// Changes the pods as `deploy` does, without sending anything.
-    async fn adapt_pods(&self, mut pods: Vec<Workload>) -> Result<Vec<Workload>> {
-        if let Some((archives, target)) = &self.masters {
-            let mut shipment = Shipment::preview(archives, target, None).await?;
-            for pod in &mut pods {
-                shipment.adapt(pod).await?;
-            }
-        }
-        Ok(pods)
     }
 }
 
@@ -357,6 +307,7 @@ fn app_ids(definitions: &Definitions) -> BTreeSet<String> {
 async fn wanted(
     definitions: Definitions,
     current: &BTreeMap<String, App>,
+    chosen: Option<&ChosenImages>,
 ) -> Result<(Vec<(ServiceSummary, App)>, Vec<String>)> {
     let mut services = Vec::new();
     let mut warnings = Vec::new();
@@ -366,7 +317,7 @@ async fn wanted(
     }
     if let Some(mut loaded) = definitions.compose {
         warnings.extend(keep_existing_volumes(&mut loaded.project).await);
-        let mapped = map(&loaded.project, current).await?;
+        let mapped = map(&loaded.project, current, chosen).await?;
         warnings.extend(reader::summaries(loaded.warnings.iter().chain(&mapped.warnings)));
         // The apps are in the order of the services.
         for ((name, service), app) in loaded.project.services.iter().zip(mapped.apps) {
@@ -378,9 +329,16 @@ async fn wanted(
 }
 
 /// Turns the services of a compose project into apps.
-async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Result<Mapped> {
-    // What the services inherit from those images that this machine has.
-    let known = mesita_images::known(&project.name, &project.services).await;
+async fn map(
+    project: &reader::Project,
+    current: &BTreeMap<String, App>,
+    chosen: Option<&ChosenImages>,
+) -> Result<Mapped> {
+    // What the services inherit from those images that the nodes or this machine have.
+    let known = match chosen {
+        Some(chosen) => chosen.facts()?,
+        None => mesita_images::known(&project.name, &project.services).await,
+    };
     let mut images = known.clone();
     for name in project.services.keys() {
         if let Some(app) = current.get(&app_id(&project.name, name)) {
@@ -447,6 +405,7 @@ fn planned(summary: ServiceSummary, app: &App, current: Option<&App>, restarts: 
         let image = app.container.as_ref().and_then(|container| container.docker.as_ref());
         changes.extend(image.map(|docker| FieldChange::of_rebuilt_image(&docker.image)));
     }
+    changes.extend(restarts.new_images.get(&summary.name).cloned());
     changes.extend(restarts.changed_content.contains(&app.id).then(FieldChange::of_changed_content));
     let followed = restarts.followers.get(&app.id);
     changes.extend(followed.map(|name| FieldChange::of_restarted_dependency(name)));

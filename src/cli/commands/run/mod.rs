@@ -185,7 +185,7 @@ async fn run_from_file(
     global: &Global,
 ) -> Result<Exit> {
     let printer = global.printer();
-    definitions.rebuild = arguments.changes.build;
+    definitions.images.rebuild = arguments.changes.build;
     let mut destination = service::destination(&definitions, &global.cluster, &printer).await?;
     let name = &Box::pin(keep_one_replica(&mut definitions, &destination, arguments, global)).await?;
     if let Some(loaded) = definitions.compose.as_mut().filter(|_| !arguments.changes.are_empty())

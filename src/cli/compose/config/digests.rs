@@ -1,6 +1,7 @@
 //! `mesita compose config --resolve-image-digests` and `--lock-image-digests`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use mesita_api::docker::{registry, with_tag};
 use mesita_client::{ClientError, Result};
@@ -19,9 +20,12 @@ pub(super) async fn resolve(project: &mut Canonical) -> Result<()> {
     for place in all_services(project).flat_map(|service| images_of(service, &services)) {
         let Value::String(image) = place else { continue };
         if !image.contains('@') && !known.contains_key(image) {
-            let failed = |error| ClientError::new(format!("failed to resolve digest for {image}: {error}"));
-            let client = engine.client().await.map_err(failed)?;
-            let digest = digest_in_registry(client, image, &logins).await.map_err(failed)?;
+            let failed = |error: &dyn Display| {
+                ClientError::new(format!("failed to resolve digest for {image}: {error}"))
+            };
+            let client = engine.client().await.map_err(|error| failed(&error))?;
+            let digest =
+                digest_in_registry(client, image, &logins).await.map_err(|error| failed(&error.problem))?;
             known.insert(image.clone(), format!("{}@{digest}", full_name(image)));
         }
         if let Some(pinned) = known.get(image) {

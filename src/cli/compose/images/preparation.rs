@@ -5,6 +5,7 @@ use mesita_client::Result;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::PullPolicy;
 use mesita_docker::engine::RegistryLogins;
+use mesita_images::for_nodes::ImagePolicy;
 use mesita_images::{BuildPurpose, ImageOptions, ImageRequest, mark_provided, provide};
 
 use super::display::ImageDisplay;
@@ -19,6 +20,22 @@ pub(in crate::compose) struct ImageFlags {
     pub(in crate::compose) pull: Option<PullFlag>,
     pub(in crate::compose) quiet_build: bool,
     pub(in crate::compose) quiet_pull: bool,
+    /// Whether services on nodes keep their deployed images, as for `run` and `scale`.
+    pub(in crate::compose) prefers_deployed: bool,
+}
+
+impl ImageFlags {
+    /// The same for a project on nodes.
+    pub(in crate::compose) fn policy(self) -> ImagePolicy {
+        let pull = self.pull.and_then(PullFlag::policy);
+        ImagePolicy {
+            rebuild: self.build,
+            forbids_builds: self.no_build,
+            pull,
+            prefers_deployed: self.prefers_deployed && pull.is_none(),
+            ..ImagePolicy::default()
+        }
+    }
 }
 
 /// When an image is pulled.

@@ -75,7 +75,7 @@ impl Create {
     /// When the flags want images built and pulled.
     pub(super) fn images(&self) -> ImageFlags {
         let Self { build, no_build, pull, quiet_pull, .. } = *self;
-        ImageFlags { build, no_build, pull: Some(pull), quiet_pull, quiet_build: false }
+        ImageFlags { build, no_build, pull: Some(pull), quiet_pull, ..ImageFlags::default() }
     }
 }
 

@@ -34,7 +34,8 @@ pub(super) async fn run(arguments: Scale, context: &Context) -> Result<()> {
         ignores_orphans: terminal::is_set("COMPOSE_IGNORE_ORPHANS"),
         ..ApplyOptions::default()
     };
-    Box::pin(context.prepare(loaded, options, ImageFlags::default())).await?.run().await
+    let images = ImageFlags { prefers_deployed: true, ..ImageFlags::default() };
+    Box::pin(context.prepare(loaded, options, images)).await?.run().await
 }
 
 /// Reads arguments of the form `SERVICE=NUM`.

@@ -47,6 +47,7 @@ impl Context {
     ) -> Result<PreparedApply<'_>> {
         (options.env_files, options.release.has_v1_names) =
             (self.flags.env_files.clone(), self.flags.compatibility);
+        options.images = flags.policy();
         PreparedApply::new(self.session(), loaded, options, async |project| {
             images::prepare(self, project, flags).await
         })

@@ -135,6 +135,7 @@ async fn prepare<'a>(arguments: &Run, streams: Streams, context: &'a Context) ->
         pull: arguments.pull,
         quiet_build: arguments.quiet_build || arguments.quiet_pull,
         quiet_pull: arguments.quiet_pull,
+        prefers_deployed: true,
         ..ImageFlags::default()
     };
     (options.release.named, options.release.removes_orphans) = (named.to_vec(), arguments.remove_orphans);

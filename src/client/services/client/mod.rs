@@ -12,6 +12,7 @@ use mesita_definitions::{AppSpec, StoppingTasks};
 use mesita_messages::deployments::{DeploymentId, StartedDeployment};
 use mesita_messages::listed::readable_part;
 use mesita_messages::queue::QueueItem;
+use mesita_messages::release_image::RELEASE_IMAGE;
 use mesita_messages::services::DetailedExplanation;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -37,6 +38,8 @@ pub struct Change {
     pub wanted: Vec<(String, Wanted)>,
     /// The services among them that had completed their work before. They will probably do so again.
     pub completed_before: Vec<String>,
+    /// The services among them that a release leaves as they are, although it may record another digest for the same image.
+    pub untouched: Vec<String>,
     /// Time for which changed services without a health check must run.
     pub min_run: Duration,
     /// Set if the change is a release whose verdict counts.
@@ -246,6 +249,9 @@ impl MarathonClient {
     pub async fn unchanged(&self, change: &Change) -> Result<Vec<String>> {
         let list = self.list().await?;
         let is_unchanged = |(id, wanted): &&(String, Wanted)| {
+            if change.untouched.contains(id) {
+                return true;
+            }
             let Wanted::Versions(versions) = wanted else { return false };
             let [_, before] = versions.as_slice() else { return false };
             list.iter().any(|service| service.id == *id && service.version == *before)
@@ -300,7 +306,7 @@ impl MarathonClient {
         let error = locked_by(&deployments, changed.iter().map(|(id, _)| id.as_str()), command);
         let message = with_short_names(&error.message, self.project());
         let hint = error.hint.map(|hint| with_short_names(&hint, self.project()));
-        Err(ClientError { message, hint, ..error })
+        Err(ClientError { message, hint, is_locked: true, ..error })
     }
 
     /// The apps that must restart although their definition is unchanged: their containers run on this machine, and
@@ -309,6 +315,8 @@ impl MarathonClient {
         let (mut images, mut owners) = (BTreeMap::new(), BTreeMap::new());
         for app in apps {
             let has_image = AppSpec::of_document(app).is_ok_and(|app| app.images().next().is_some());
+            // On nodes, the record says which image a service runs, whatever its tag means here.
+            let has_image = has_image && app["labels"].get(RELEASE_IMAGE).is_none();
             let Some(id) = app["id"].as_str().filter(|_| has_image) else { continue };
             if list.iter().any(|service| service.id == id && service.running > 0) {
                 for instance in self.instances(id).await? {

@@ -80,7 +80,7 @@ impl Shared {
         let plan = container_plan::plan(&spec, self.config.publish, &self.config.owner, None);
         let mut plan = plan.map_err(LaunchFailure::start)?;
         sandbox::prepare(&spec, None).await?;
-        TaskContext { shared: self, client, spec: &spec }.ensure_images(&plan).await?;
+        TaskContext { shared: self, client, spec: &spec }.ensure_images(&mut plan).await?;
         self.unpack_mounted_files(&mut spec).await?;
         if spec.container.as_ref().is_some_and(|container| container.mesos.is_some()) {
             mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::prepare)?;

@@ -11,6 +11,7 @@ use mesita_api::discovery::TaskPort;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::interfaces::cluster::DEFAULT_DRAIN_DEADLINE_SECONDS;
 use mesita_api::projects::{Prune, Pruned};
+use mesita_api::task_labels::PROJECT;
 use mesita_api::transfers::BackupStore;
 use mesita_api::v1::{self, agent, master};
 use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
@@ -19,6 +20,7 @@ use mesita_registry::core::{Change, DeactivationChange, Standing};
 
 use super::{LoopEvent, ServiceLoop, Term};
 use crate::core::{ImageLoad, ImageLoadOutcome, Input, ProbeTarget, RollbackInputs};
+use crate::run::registry_logins::RegistryLogins;
 use crate::run::{release_inputs, secrets};
 
 /// How long a node may take to tell its load.
@@ -61,10 +63,18 @@ impl ServiceLoop {
     pub(super) fn check_rollback(&self, term: &Term, inputs: RollbackInputs) {
         let operator = Arc::clone(&self.master.operator);
         let registry = self.registry.clone();
+        let keys = self.secret_keys.clone();
         term.await_input(async move {
             let RollbackInputs { project, release, services } = inputs;
             let check = || async {
-                release_inputs::check_services(operator.as_ref(), &registry.view(), &project, &services).await
+                release_inputs::check_services(
+                    operator.as_ref(),
+                    &registry.view(),
+                    &keys,
+                    &project,
+                    &services,
+                )
+                .await
             };
             let verdict = release_inputs::until_answered(release_inputs::RETRY_PERIOD, check).await;
             Some(Input::RollbackChecked { project, release, verdict })
@@ -74,11 +84,13 @@ impl ServiceLoop {
     pub(super) fn load_images(&self, term: &Term, load: ImageLoad) {
         let operator = Arc::clone(&self.master.operator);
         let state = self.registry.view();
-        let stored = state.service().secrets();
-        let logins = release_inputs::logins_for(&load, |name| secrets::open(stored, &self.secret_keys, name));
+        let stored = RegistryLogins { secrets: state.service().secrets(), keys: &self.secret_keys };
+        let app = term.core.view().app(&load.app_id);
+        let project = app.and_then(|app| app.definition.labels.get(PROJECT));
+        let request = release_inputs::load_request(&load, project.map(String::as_str), stored);
         term.await_input(async move {
-            let outcome = match logins {
-                Ok(logins) => release_inputs::load_images(operator.as_ref(), &load, logins).await,
+            let outcome = match request {
+                Ok(request) => release_inputs::load_images(operator.as_ref(), &load, request).await,
                 Err(problem) => ImageLoadOutcome::Failed(problem.to_string()),
             };
             Some(Input::ImagesLoaded { load, outcome })

@@ -1,4 +1,5 @@
-//! Builds an image with Podman (`POST /build`), which takes the whole context in one request and answers with text.
+//! Builds an image with `POST /build`, which takes the whole context in one request and answers with text. That is the only
+//! way with Podman, and the fallback for a Docker engine whose BuildKit cannot be reached.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE;
 use form_urlencoded::Serializer;
 use http_body_util::BodyExt as _;
 use hyper::body::Bytes;
-use mesita_docker::engine::{PullError, RawConnection, RegistryLogins};
+use mesita_docker::engine::{PullError, RawConnection, RegistryLogins, is_podman};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -27,7 +28,7 @@ pub(super) async fn build(
 ) -> Result<(), BuildFailure> {
     if !order.build.cache_from.is_empty() {
         show(
-            "`cache_from` has no effect, because Podman cannot use the layers of an image as a cache"
+            "`cache_from` has no effect, because this builder cannot use the layers of an image as a cache"
                 .to_owned(),
         );
     }
@@ -68,7 +69,8 @@ async fn attempt(
         }
         None => None,
     };
-    let path = format!("/build?{}", query(order, limits));
+    let is_podman = is_podman().await.map_err(BuildFailure::of_engine)?;
+    let path = format!("/build?{}", query(order, limits, is_podman));
     let headers = [("content-type", "application/x-tar"), ("x-registry-config", logins)];
     let mut connection = RawConnection::open().await.map_err(BuildFailure::of_engine)?;
     let response = match context {
@@ -96,11 +98,12 @@ async fn attempt(
 }
 
 /// The parameters of the request. Podman wants lists as JSON, also where Docker wants a parameter for each item.
-fn query(order: &BuildOrder<'_>, limits: &[String]) -> String {
+fn query(order: &BuildOrder<'_>, limits: &[String], is_podman: bool) -> String {
     let BuildOrder { build, source, .. } = order;
     let hosts = build.extra_hosts.iter();
     let hosts =
         hosts.flat_map(|(host, addresses)| addresses.iter().map(move |address| format!("{host}:{address}")));
+    let hosts: Vec<String> = hosts.collect();
     let list = |items: Vec<String>| (!items.is_empty()).then(|| json!(items).to_string());
     let flag = |is_set: bool| is_set.then(|| "1".to_owned());
     let dockerfile = if source.remote.is_some() { &source.dockerfile } else { archive::DOCKERFILE };
@@ -109,18 +112,21 @@ fn query(order: &BuildOrder<'_>, limits: &[String]) -> String {
         ("remote", source.remote.clone()),
         ("target", build.target.clone()),
         ("platform", order.platform.map(str::to_owned)),
-        network(build.network.as_deref()),
+        if is_podman { network(build.network.as_deref()) } else { ("networkmode", build.network.clone()) },
         ("nocache", flag(build.no_cache)),
         ("pull", flag(build.pull)),
         ("forcerm", flag(true)),
         ("buildargs", Some(json!(order.args).to_string())),
         ("labels", Some(json!(build.labels).to_string())),
-        ("extrahosts", list(hosts.collect())),
+        ("extrahosts", list(hosts.clone()).filter(|_| is_podman)),
         ("shmsize", build.shm_size_bytes.map(|bytes| bytes.to_string())),
         ("ulimits", list(limits.to_vec())),
     ];
     let mut query = Serializer::new(String::new());
     query.extend_pairs(order.names.iter().map(|name| ("t", name)));
+    if !is_podman {
+        query.extend_pairs(hosts.iter().map(|host| ("extrahosts", host)));
+    }
     query.extend_pairs(parameters.into_iter().filter_map(|(key, value)| Some((key, value?)))).finish()
 }
 
@@ -226,7 +232,7 @@ mod tests {
     #[test]
     fn the_request_has_what_the_file_says() {
         let build = example(BuildContext::Folder("/".into()), Dockerfile::Inline("FROM a".to_owned()));
-        let query = query(&order(&build), &[]);
+        let query = query(&order(&build), &[], true);
         let pairs = form_urlencoded::parse(query.as_bytes()).map(|(key, value)| format!("{key} {value}"));
         let expected = [
             "t a-web",
@@ -242,6 +248,8 @@ mod tests {
             "shmsize 1048576",
         ];
         assert_eq!(pairs.collect::<Vec<_>>(), expected);
+        let for_docker = super::query(&order(&build), &[], false);
+        assert!(for_docker.contains("extrahosts=db%3A%3A%3A1&extrahosts=db%3A10.0.0.1"), "{for_docker}");
         assert_eq!(network(Some("none")), ("networkmode", Some("1".to_owned())));
     }
 

@@ -12,14 +12,14 @@ use mesita_os::file_ranges::FileRanges;
 use mesita_transport::identify_archive;
 
 /// A smaller member is sent with each version of its image. That is quicker than a request and a sync of its own.
-const MIN_LAYER_BYTES: u64 = 128 << 10;
+pub(super) const MIN_LAYER_BYTES: u64 = 128 << 10;
 /// The folder in which a member has its SHA-256 as its name (OCI image layout, which Docker writes from version 25).
-const BLOBS: &str = "blobs/sha256/";
+pub(super) const BLOBS: &str = "blobs/sha256/";
 
-/// An image in a temporary file.
+/// An image in temporary files.
 pub(crate) struct SavedImage {
     pub(crate) file: ImageFile,
-    /// The content of each archive.
+    /// The content of each archive. After a push, the layers that the masters have are missing.
     pub(crate) archives: BTreeMap<ArchiveId, FileRanges>,
 }
 
