@@ -16,7 +16,7 @@ use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
 
-use super::containers::{Container, ContainerEvent, ContainerState};
+use super::containers::{Container, ContainerEvent, ContainerState, image_reference};
 use super::disk::Disk;
 use super::executor_calls::QueuedTask;
 use super::executors::ExecutorEvent;
@@ -47,6 +47,13 @@ pub(super) enum Output {
         container_id: ContainerId,
         at: Mono,
         what: ContainerEvent,
+    },
+    /// A container starts later if its machine can get the image with this reference.
+    NeedsImage {
+        container_id: ContainerId,
+        task_id: TaskId,
+        reference: String,
+        at: Mono,
     },
     /// Something happens to a custom executor later.
     ExecutorLater {
@@ -301,7 +308,13 @@ impl Machine {
         let what = if is_broken { ContainerEvent::Fails } else { ContainerEvent::Starts };
         let container_id = spec.container_id.clone();
         self.containers.insert(container_id.clone(), container);
-        out.push(Output::Later { container_id, at: within(now, 50, rng), what });
+        let at = within(now, 50, rng);
+        out.push(match image_reference(spec).filter(|_| !is_broken) {
+            Some(reference) => {
+                Output::NeedsImage { container_id, task_id: spec.task_id.clone(), reference, at }
+            }
+            None => Output::Later { container_id, at, what },
+        });
     }
 
     fn signal(

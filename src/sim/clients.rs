@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::marathon::{App, UpgradeStrategy};
+use mesita_api::projects::ProjectChange;
 use mesita_api::v1::AgentInfo;
 use mesita_base::id::{AgentId, NodeId};
 use mesita_base::time::{Now, Timestamp};
+use mesita_messages::tag_resolution::TagPolicy;
 use mesita_registry::core::{Change, MasterEntry, Standing};
 use mesita_state::{Action, AppVersion, Command, Plan, ReservationChange, State};
 
@@ -71,15 +73,28 @@ impl World {
     /// A client sends a change of the project to a master that considers itself the leader.
     pub(super) fn release(&mut self, draw: u64) {
         let Some(node) = self.leader() else { return };
-        self.number += 1;
-        let client = self.number;
-        self.clients.unanswered_releases.insert(client, self.checker.floor());
-        let change = if self.options.has_replicas {
+        let mut change = if self.options.has_replicas {
             super::replicas::drawn_change(draw)
         } else {
             projects::drawn_change(draw)
         };
+        if self.options.has_images && !self.resolve_images(node, &mut change, draw) {
+            return;
+        }
+        self.number += 1;
+        let client = self.number;
+        self.clients.unanswered_releases.insert(client, self.checker.floor());
         self.with(node, |process, _| process.change(client, RequestedChange::Project(change)));
+    }
+
+    /// Has the leader resolve the tag of each service. Returns false if the client gives up because the registry is down.
+    fn resolve_images(&self, leader: u64, change: &mut ProjectChange, draw: u64) -> bool {
+        let (ProjectChange::Apply(apply), Some(process)) = (change, &self.masters[&leader].process) else {
+            return true;
+        };
+        let policy = if draw >> 63 == 0 { TagPolicy::Always } else { TagPolicy::default() };
+        let resolve = |service| self.images.resolve(service, policy, process.state.service(), self.now);
+        apply.services.iter_mut().all(resolve)
     }
 
     pub(super) fn recorded(&mut self, client: u64, index: u64) {

@@ -52,6 +52,12 @@ pub(super) fn run_time(command: &str) -> Option<Duration> {
     command.strip_prefix("short ")?.parse().ok().map(Duration::from_millis)
 }
 
+/// The reference with which the engine is asked for the image of a container.
+pub(super) fn image_reference(spec: &LaunchSpec) -> Option<String> {
+    let name = &spec.container.as_ref()?.docker.as_ref()?.image;
+    Some(spec.release_image.as_ref().map_or_else(|| name.clone(), |image| image.source()))
+}
+
 impl Container {
     /// A container that the agent launches. `is_calm`: the faults are over.
     pub(super) fn new(spec: &LaunchSpec, is_calm: bool, rng: &mut Rng) -> Self {

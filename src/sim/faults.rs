@@ -123,6 +123,8 @@ impl World {
             EventKind::Move => self.request_transfer(host, draw),
             EventKind::Share => self.change_sharing(host, draw),
             EventKind::Release => self.release(draw),
+            EventKind::MoveTag => self.images.move_tag(),
+            EventKind::RegistryOutage => self.images.down_until = self.now.after(lasts / 2),
             EventKind::Scale | EventKind::Deploy | EventKind::Upgrade | EventKind::Read => {
                 self.client(what, draw)
             }

@@ -9,6 +9,7 @@ use mesita_base::time::Now;
 use mesita_master::core::{self as master, LinkId};
 
 use super::agents::{self, Machine, Output};
+use super::containers::ContainerEvent;
 use super::world::{Link, SimEvent, World};
 
 /// Longest pause before an agent connects to a master, in milliseconds.
@@ -103,6 +104,13 @@ impl World {
             Output::Launched { key } => {
                 self.checker.launched(host, key);
                 self.check_room(host);
+            }
+            Output::NeedsImage { container_id, task_id, reference, at } => {
+                let digest = self.images.pull(host, &reference, self.now);
+                let what = if digest.is_some() { ContainerEvent::Starts } else { ContainerEvent::Fails };
+                let problem = digest.and_then(|digest| self.checker.project.runs_image(&task_id, digest));
+                self.checker.problems.extend(problem);
+                self.agent_out(host, vec![Output::Later { container_id, at, what }]);
             }
             Output::ExecutorLaunched => {
                 self.checker.executor_launched();

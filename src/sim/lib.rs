@@ -22,6 +22,7 @@
 //!   volumes.
 //! - A rollback leaves the services as they were after the release that it names, and a failed release that asks for
 //!   one gets it.
+//! - All instances of a service in one release run the same image digest, although tags move and the registry fails.
 //! - A drain ends a service's instance only when its replacement runs, and a drained agent has no task. Every drain
 //!   finishes.
 //! - Every service that lacks instances has a reason.
@@ -52,6 +53,7 @@ mod faults;
 mod frameworks;
 mod history;
 mod hosts;
+mod images;
 mod kills;
 mod launches;
 mod master_output;

@@ -28,6 +28,10 @@ pub(super) struct ProjectHistory {
     attempts: BTreeMap<String, (String, i64)>,
     /// The attempts of which a task has started.
     started: BTreeSet<(String, i64)>,
+    /// The configuration of each task: the id of its app, and when the last release changed that app.
+    configurations: BTreeMap<String, (String, i64)>,
+    /// The image digest of the first task of each configuration.
+    digests: BTreeMap<(String, i64), String>,
     /// Number of failed releases that the cluster has rolled back.
     pub(super) rollbacks: u64,
 }
@@ -36,6 +40,11 @@ impl ProjectHistory {
     /// Number of attempts of the job that have started.
     pub(super) fn job_tasks(&self) -> u64 {
         self.started.len() as u64
+    }
+
+    /// Number of different images that tasks have run.
+    pub(super) fn digests(&self) -> u64 {
+        self.digests.values().collect::<BTreeSet<_>>().len() as u64
     }
 
     /// A command of the service framework is committed. Returns a description if it breaks a rule.
@@ -56,6 +65,14 @@ impl ProjectHistory {
                     .insert(instance.task_id.clone(), (instance.app_id.clone(), instance.version_ns));
                 None
             }
+            Command::RecordInstance(instance) => {
+                let version = &self.state.apps().get(&instance.app_id)?.current;
+                let configuration = (instance.app_id.clone(), version.last_config_change_ns);
+                if instance.version_ns >= version.last_config_change_ns {
+                    self.configurations.entry(instance.task_id.clone()).or_insert(configuration);
+                }
+                None
+            }
             _ => None,
         }
     }
@@ -64,6 +81,14 @@ impl ProjectHistory {
     pub(super) fn started(&mut self, task: &TaskId) -> Option<String> {
         let attempt = self.attempts.get(task.as_str())?;
         (!self.started.insert(attempt.clone())).then(|| format!("{task} is the second task of {}", attempt.0))
+    }
+
+    /// A container is created from an image. All instances of a service in one release must have the same one.
+    pub(super) fn runs_image(&mut self, task: &TaskId, digest: String) -> Option<String> {
+        let configuration = self.configurations.get(task.as_str())?;
+        let first = self.digests.entry(configuration.clone()).or_insert_with(|| digest.clone());
+        (*first != digest)
+            .then(|| format!("{task} runs {digest}, but another instance of its release runs {first}"))
     }
 
     fn definitions(&self) -> Definitions {

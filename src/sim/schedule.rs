@@ -62,6 +62,10 @@ pub enum EventKind {
     Upgrade,
     /// A client changes a compose project.
     Release,
+    /// A CI job pushes another image under the tag that the project uses.
+    MoveTag,
+    /// The image registry does not respond for a while.
+    RegistryOutage,
     /// An operator drains a machine.
     Drain,
     /// A user moves a volume, removes an old copy, or cancels a transfer.
@@ -72,7 +76,7 @@ pub enum EventKind {
     Read,
 }
 
-/// All kinds of faults.
+/// The kinds of faults that every world may have.
 const FAULTS: [EventKind; 22] = [
     EventKind::CrashMaster,
     EventKind::CrashLeader,
@@ -102,7 +106,7 @@ impl EventKind {
     /// Whether this is a fault and not a client action.
     #[must_use]
     pub fn is_fault(self) -> bool {
-        FAULTS.contains(&self)
+        FAULTS.contains(&self) || self == Self::RegistryOutage
     }
 }
 
@@ -151,6 +155,10 @@ pub(super) fn draw(rng: &mut Rng, options: &Options) -> Vec<PlannedEvent> {
     }
     if has_moves {
         series(rng, duration, 1_000, &[EventKind::Move], &mut all);
+    }
+    if options.has_images {
+        series(rng, duration, 2_000, &[EventKind::MoveTag], &mut all);
+        series(rng, duration, 12_000, &[EventKind::RegistryOutage], &mut all);
     }
     all.sort_by_key(|planned| planned.at);
     all

@@ -22,6 +22,7 @@ use super::drains::Drains;
 use super::executors::ExecutorEvent;
 use super::faults::{Conditions, Repair};
 use super::frameworks::Framework;
+use super::images::ImageRegistry;
 use super::masters::Process;
 use super::moves::SentOrder;
 use super::schedule::{self, EventKind, PlannedEvent};
@@ -52,6 +53,8 @@ pub struct Options {
     pub has_project: bool,
     /// Whether that project has replicas with an identity.
     pub has_replicas: bool,
+    /// Whether the services of that project run an image whose tag moves, from a registry with outages.
+    pub has_images: bool,
     /// Whether an operator also drains machines.
     pub has_drains: bool,
     /// Whether users also move volumes. The fourth and the fifth service have some.
@@ -91,6 +94,7 @@ impl Default for Options {
             apps: 3,
             has_project: false,
             has_replicas: false,
+            has_images: false,
             has_drains: false,
             has_moves: false,
             has_sharing: false,
@@ -125,6 +129,10 @@ pub struct Report {
     pub rollbacks: u64,
     /// Tasks that the job of the project started.
     pub job_tasks: u64,
+    /// Different images that the project has run.
+    pub digests: u64,
+    /// Pulls that failed because the registry was down.
+    pub failed_pulls: u64,
     /// Planned stops of replicas with an identity.
     pub replica_stops: u64,
     /// Drains that have finished.
@@ -348,6 +356,7 @@ pub(super) struct World {
     pub(super) checker: Checker,
     pub(super) clients: Clients,
     pub(super) drains: Drains,
+    pub(super) images: ImageRegistry,
     /// As in [`Report`].
     pub(super) emptied_machines: u64,
     /// Agents that operators want to mark gone.
@@ -409,6 +418,8 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 releases: world.clients.releases,
                 rollbacks: world.checker.project.rollbacks,
                 job_tasks: world.checker.project.job_tasks(),
+                digests: world.checker.project.digests(),
+                failed_pulls: world.images.failed_pulls,
                 replica_stops: world.checker.replicas.stops,
                 drains: world.drains.finished,
                 moves: world.checker.volumes.moves().0,
@@ -456,6 +467,7 @@ impl World {
             checker: Checker::default(),
             clients: Clients::default(),
             drains: Drains::default(),
+            images: ImageRegistry::default(),
             emptied_machines: 0,
             gone: BTreeSet::new(),
             broken: BTreeSet::new(),
@@ -548,6 +560,7 @@ impl World {
         let kept = if self.options.only_majority { self.break_some() } else { BTreeSet::new() };
         self.conditions = Conditions { cut: kept, ..Conditions::default() };
         self.clocks.clear();
+        self.images.down_until = self.now;
         self.note(|| "the faults end".to_owned());
         for framework in &mut self.frameworks {
             framework.is_settling = true;

@@ -70,6 +70,7 @@ fn world(kind: &str, seed: u64, duration: Duration) -> (u64, Options) {
         "faults" => Options::drawn(seed, duration, false),
         "majority" => Options::drawn(seed, duration, true),
         "releases" => Options { has_project: true, ..plain },
+        "images" => Options { apps: 1, has_project: true, has_images: true, has_drains: true, ..plain },
         "drains" => Options { frameworks: 1, has_drains: true, has_project: seed % 8 > 3, ..plain },
         "replicas" => Options { apps: 1, has_project: true, has_replicas: true, has_drains: true, ..plain },
         "moves" => Options { apps: 5, has_moves: true, ..plain },
@@ -144,6 +145,14 @@ fn failed_releases_are_rolled_back_and_jobs_run() {
     let (rollbacks, job_tasks) = (sum(&reports, |it| it.rollbacks), sum(&reports, |it| it.job_tasks));
     eprintln!("{} worlds: {rollbacks} rollbacks, {job_tasks} tasks of jobs", reports.len());
     assert!(reports.len() < 5 || rollbacks > 0 && job_tasks > 0);
+}
+
+#[test]
+fn all_instances_of_a_release_run_one_digest() {
+    let reports = run_all(&worlds("images", 4));
+    let (digests, failed_pulls) = (sum(&reports, |it| it.digests), sum(&reports, |it| it.failed_pulls));
+    eprintln!("{} worlds: {digests} digests, {failed_pulls} failed pulls", reports.len());
+    assert!(reports.len() < 5 || digests > 10 && failed_pulls > 0);
 }
 
 #[test]
@@ -293,7 +302,11 @@ fn planted_bugs_are_found() {
             let next = bugs.lock().expect("not poisoned").next();
             let Some(bug) = next else { return };
             choose(Some(bug));
-            let kind = if matches!(bug, Bug::MoveWhileRunning) { "moves" } else { "faults" };
+            let kind = match bug {
+                Bug::MoveWhileRunning => "moves",
+                Bug::ForgetDigest => "images",
+                _ => "faults",
+            };
             let options = |seed| world(kind, seed, duration()).1;
             let is_about_data = matches!(
                 bug,
