@@ -4,6 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, UdpSocket};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,6 +27,27 @@ fn ip(arguments: &str) -> Result<(), String> {
     let output = output.map_err(|error| format!("ip: {error}"))?;
     let problem = || format!("ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     if output.status.success() { Ok(()) } else { Err(problem()) }
+}
+
+/// The same command with another binary.
+pub(crate) fn with_binary(command: &Command, binary: &Path) -> Command {
+    let mut other = Command::new(binary);
+    other.args(command.get_args());
+    copy_environment(command, &mut other);
+    other
+}
+
+/// Copies the variables and the working directory.
+fn copy_environment(from: &Command, to: &mut Command) {
+    for (name, value) in from.get_envs() {
+        match value {
+            Some(value) => to.env(name, value),
+            None => to.env_remove(name),
+        };
+    }
+    if let Some(folder) = from.get_current_dir() {
+        to.current_dir(folder);
+    }
 }
 
 /// A network namespace, which is removed when this value is dropped.
@@ -116,15 +138,7 @@ impl Machine {
         let [program, network] = self.enter();
         let mut inside = Command::new(program);
         inside.arg(network).arg(command.get_program()).args(arguments).stdin(Stdio::null());
-        for (name, value) in command.get_envs() {
-            match value {
-                Some(value) => inside.env(name, value),
-                None => inside.env_remove(name),
-            };
-        }
-        if let Some(folder) = command.get_current_dir() {
-            inside.current_dir(folder);
-        }
+        copy_environment(command, &mut inside);
         inside
     }
 

@@ -16,7 +16,7 @@ const RESOURCES: &str = "cpus:2;mem:1024;disk:1024;ports:[31000-31039]";
 /// The node that runs the previous version at first.
 const OLD: usize = 2;
 
-fn previous() -> Option<PathBuf> {
+pub(crate) fn previous() -> Option<PathBuf> {
     let path = std::env::var_os("MESITA_PREVIOUS").map(PathBuf::from).unwrap_or_default();
     Need::PreviousVersion.check(path.exists()).then_some(path)
 }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::docker_engine::request_at;
 use crate::engine::Image;
 use crate::harness::needs::{Need, is_root};
-use crate::machines::{Machine, Machines};
+use crate::machines::{Machine, Machines, with_binary};
 use crate::nodes::{Node, command, token};
 use crate::reaping::ContainerCleanup;
 use crate::support::{TOKEN, end, output_of, program, wait_for};
@@ -47,6 +47,8 @@ impl OtherEngine {
             // The containers of the tests need no way to other machines, and no firewall.
             ("bridge", json!("none")),
             ("iptables", json!(false)),
+            // The addresses of `Machines`.
+            ("insecure-registries", json!(["203.0.113.0/24"])),
             ("log-level", json!("info")),
         ] {
             settings[key] = value;
@@ -182,26 +184,32 @@ fn an_image_without_a_registry_and_a_mounted_file_reach_every_machine() {
     assert_eq!(other.volumes(), 0, "its agent has removed the volume");
 }
 
-/// Three machines with an engine and a node each. The fields are dropped in this order.
+/// Machines with an engine and a node each. The fields are dropped in this order.
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) engines: Vec<OtherEngine>,
     machines: Machines,
     pub(crate) folder: TempDir,
+    /// The binary of the nodes that start from now on.
+    pub(crate) binary: PathBuf,
 }
 
 impl Cluster {
-    /// Starts everything. `None` if the test is skipped.
+    /// Starts three machines. `None` if the test is skipped.
     pub(crate) fn start() -> Option<Self> {
-        let machines = Machines::create(3)?;
+        Self::start_with(3, program().get_program().into())
+    }
+
+    pub(crate) fn start_with(size: usize, binary: PathBuf) -> Option<Self> {
+        let machines = Machines::create(size)?;
         let start_engine = |machine: &Machine| {
             let [program, network] = machine.enter();
             OtherEngine::start_in(&[&program, &network])
         };
         let engines = machines.all.iter().map(start_engine).collect::<Option<Vec<_>>>()?;
         let folder = tempfile::tempdir().expect("a directory");
-        let mut cluster = Self { nodes: Vec::new(), engines, machines, folder };
-        for number in 0..3 {
+        let mut cluster = Self { nodes: Vec::new(), engines, machines, folder, binary };
+        for number in 0..size {
             let data = cluster.folder.path().canonicalize().expect("a path").join(format!("node-{number}"));
             let node = match cluster.nodes.first() {
                 None => cluster.node(number, &data, &["--bootstrap"]),
@@ -215,14 +223,19 @@ impl Cluster {
         }
         wait_for("all agents", || {
             let status = cluster.run(0, cluster.folder.path(), &["cluster", "status"]).ok()?;
-            (status.matches(" yes ").count() == 3).then_some(())
+            (status.matches(" yes ").count() == size).then_some(())
         });
         Some(cluster)
     }
 
+    pub(crate) fn machine(&self, number: usize) -> &Machine {
+        &self.machines.all[number]
+    }
+
     /// Starts the node `node-NUMBER` on its machine.
     pub(crate) fn node(&self, number: usize, data: &Path, arguments: &[&str]) -> Node {
-        let mut command = command(data, arguments);
+        let mut command = with_binary(&command(data, arguments), &self.binary);
+        command.env("DOCKER_CONFIG", self.folder.path());
         command.args(["--name", &format!("node-{number}")]);
         command.env("DOCKER_HOST", self.engines[number].address());
         command.env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "5s");

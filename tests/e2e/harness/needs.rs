@@ -23,6 +23,7 @@ pub(crate) enum Need {
     Browser,
     Pebble,
     SeaweedFs,
+    Registry,
     PreviousVersion,
     MemoryLimits,
     Freezer,
@@ -86,6 +87,7 @@ impl Need {
             Self::Browser => ("`chromium` is missing", "install Chromium"),
             Self::Pebble => ("the ACME server `pebble` is missing", "install Pebble"),
             Self::SeaweedFs => ("the S3 store `weed` is missing", "install SeaweedFS"),
+            Self::Registry => ("`docker-registry` is missing", "install docker-registry"),
             Self::PreviousVersion => {
                 ("the previous version is not built", "set MESITA_PREVIOUS=$(scripts/test-tools/previous.sh)")
             }
@@ -108,6 +110,7 @@ impl Need {
             Self::Browser => Some("MESITA_REQUIRE_BROWSER"),
             Self::Pebble => Some("MESITA_REQUIRE_PEBBLE"),
             Self::SeaweedFs => Some("MESITA_REQUIRE_SEAWEEDFS"),
+            Self::Registry => Some("MESITA_REQUIRE_REGISTRY"),
             Self::PreviousVersion => Some("MESITA_REQUIRE_PREVIOUS"),
             Self::MemoryLimits
             | Self::Freezer
