@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures a single server: server.sh [deploy] [rest]
 #
-#   deploy   a change of 1 MB in an image of 500 MB, from a laptop, beside `docker save | ssh docker load` with Docker Compose
+#   deploy   a change of 1 MB in an image of IMAGE_MB (500), from a laptop, beside `docker save | ssh docker load` with Docker Compose
 #   rest     the processor time of a node whose services only answer their health checks
 #
 # Each machine has a network namespace and an engine of its own; scripts/lib/hosts.sh explains IMAGE_STORE. MESITA_BIN names the
@@ -16,6 +16,7 @@ programs[ours]=$(realpath -e "${MESITA_BIN:?name the program}")
 cd "$(dirname "$0")/.."
 
 ROUNDS=${ROUNDS:-5}
+IMAGE_MB=${IMAGE_MB:-500}
 REST_SECONDS=${REST_SECONDS:-60}
 SERVICES=30
 
@@ -68,7 +69,7 @@ over_ssh() {
 make_shop() {
     mkdir -p "$work/shop/www"
     # The large layer compresses to about half, as programs and libraries do.
-    head -c 250000000 /dev/urandom | basenc --base16 --wrap 0 >"$work/shop/libraries"
+    head -c "$((IMAGE_MB * 500000))" /dev/urandom | basenc --base16 --wrap 0 >"$work/shop/libraries"
     printf '%s\n' 'FROM busybox' 'COPY libraries /' 'COPY www /www' 'CMD ["httpd", "-f", "-h", "/www"]' >"$work/shop/Dockerfile"
     echo 'services: {web: {build: ., image: shop-web, init: true, ports: ["8000:80"]}}' >"$work/shop/compose.yaml"
 }
