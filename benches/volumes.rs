@@ -149,14 +149,20 @@ fn start_database(folder: &Path) -> (Node, String, PathBuf) {
     (source, name, data)
 }
 
-/// The times of a floor and of mesita, and the peak memory of a node in MiB.
-type Round = (Duration, Duration, f64);
+/// One measurement.
+#[derive(Clone, Copy)]
+struct Round {
+    floor: Duration,
+    ours: Duration,
+    /// Of the node that used most.
+    peak_memory_mib: f64,
+}
 
 /// The medians of both times in seconds, and the highest memory.
 fn summarise(rounds: &[Round]) -> (f64, f64, f64) {
-    let floor = median(rounds.iter().map(|one| one.0).collect());
-    let ours = median(rounds.iter().map(|one| one.1).collect());
-    (floor / 1e3, ours / 1e3, rounds.iter().map(|one| one.2).fold(0.0, f64::max))
+    let floor = median(rounds.iter().map(|one| one.floor).collect());
+    let ours = median(rounds.iter().map(|one| one.ours).collect());
+    (floor / 1e3, ours / 1e3, rounds.iter().map(|one| one.peak_memory_mib).fold(0.0, f64::max))
 }
 
 /// Prints the rows for a backup and a restore of so many files of 256 MiB.
@@ -211,7 +217,7 @@ fn back_up_and_restore(files: usize) -> [Round; 2] {
         let floor = timed(&|| shell(pipe));
         shell("rm -r floor");
         let ours = timed(&|| drop(node.run(arguments)));
-        (floor, ours, node.peak_memory())
+        Round { floor, ours, peak_memory_mib: node.peak_memory() }
     });
     node.run(&["scale", "db", "0"]);
     rounds
@@ -233,7 +239,7 @@ fn measure(files: usize, kibibytes: usize, cache: Cache) -> Round {
     source.run(&["volume", "move", &name, "--to", "target"]);
     let ours = start.elapsed();
     source.run(&["scale", "db", "0"]);
-    (floor, ours, source.peak_memory().max(target.peak_memory()))
+    Round { floor, ours, peak_memory_mib: source.peak_memory().max(target.peak_memory()) }
 }
 
 fn main() -> std::process::ExitCode {

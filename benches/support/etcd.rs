@@ -1,5 +1,6 @@
 //! Three etcd processes on loopback, and a client for the few gRPC calls that the benchmarks need.
 
+use std::fs::{self, File};
 use std::path::Path;
 use std::pin::Pin;
 use std::process::{Command, Stdio};
@@ -100,6 +101,9 @@ impl Client {
     }
 }
 
+/// The file with the standard error of all members.
+const LOG: &str = "log";
+
 /// Three etcd members.
 pub(crate) struct Etcd {
     pub(crate) members: Vec<KillOnDrop>,
@@ -134,7 +138,8 @@ impl Etcd {
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--initial-cluster", &all.join(","), "--initial-cluster-state", state]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let log = File::options().create(true).append(true).open(self.folder.path().join(LOG)).unwrap();
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         KillOnDrop(command.spawn().unwrap())
     }
 
@@ -159,5 +164,13 @@ impl Etcd {
             None
         })
         .await
+    }
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", fs::read_to_string(self.folder.path().join(LOG)).unwrap_or_default());
+        }
     }
 }

@@ -39,10 +39,12 @@ impl Node {
             command.args([flag, "127.0.0.1:0"]);
         }
         command.args(["--agent-resources", "cpus:2;mem:1024;disk:1024;ports:[31000-31009]"]);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let log = data.with_extension("log");
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(fs::File::create(&log).unwrap());
         let mut process = KillOnDrop(command.spawn().unwrap());
         let mut line = String::new();
         BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        assert!(!line.is_empty(), "the node has exited: {}", fs::read_to_string(&log).unwrap());
         let ready: Value = serde_json::from_str(&line).unwrap();
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let (master, peer) = (text(&ready["masters"][0]), text(&ready["peer"]));

@@ -374,6 +374,37 @@ fn followers_whose_turns_collide_do_not_split_the_votes() {
 }
 
 #[test]
+fn five_voters_that_split_their_votes_retry_before_the_election_timeout() {
+    let mut cluster = Cluster::new(&[1, 2, 3, 4, 5], 3);
+    let leader = cluster.elect();
+    cluster.settle();
+    cluster.crash(leader);
+    let others: Vec<u64> = (1..=5).filter(|id| *id != leader).collect();
+    let [first, its_voter, second, other_voter] = others[..] else { panic!("{others:?}") };
+    for id in [its_voter, other_voter] {
+        cluster.handle(id, vec![Input::Broken { peer: leader, round_trip: Duration::from_micros(300) }]);
+    }
+    // Both candidates win their pre-votes, but then each reaches only one voter.
+    cluster.cut.extend([(first, second), (second, first)]);
+    cluster.take_turn(first);
+    cluster.take_turn(second);
+    for _requests_then_responses in 0..2 {
+        std::mem::take(&mut cluster.packets).into_iter().for_each(|packet| cluster.deliver(packet));
+    }
+    cluster.cut.extend([(first, other_voter), (second, its_voter)]);
+    cluster.settle();
+    let votes =
+        [first, its_voter, second, other_voter].map(|id| cluster.member(id).expect("up").node.raft.vote);
+    assert_eq!((cluster.leader(), votes), (None, [first, first, second, second]));
+
+    cluster.cut.clear();
+    cluster.ring(second);
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(second), "without a single tick");
+    cluster.check();
+}
+
+#[test]
 fn a_follower_that_notices_late_is_asked_again() {
     let (mut cluster, [first, second]) = without_leader();
     cluster.take_turn(first);
