@@ -5,6 +5,7 @@ use mesita_api::projects::{self, ProjectChange};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{Exit, Result};
+use mesita_messages::release_image::with_short_digests;
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -53,7 +54,10 @@ pub(crate) async fn rollback(arguments: Rollback, target: &Target, printer: Prin
     };
     let mut lines = vec![format!("{project} {verb} to release {}", receipt.restores.unwrap_or_default())];
     lines.extend(
-        receipt.changes.iter().map(|(name, change)| format!("  {}", plain(&change_text(name, change)))),
+        receipt
+            .changes
+            .iter()
+            .map(|(name, change)| format!("  {}", plain(&with_short_digests(&change_text(name, change))))),
     );
     let release = (!arguments.dry_run).then_some(receipt.release);
     let json =

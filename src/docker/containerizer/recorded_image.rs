@@ -11,7 +11,7 @@ use mesita_messages::release_image::ReleaseImage;
 use super::archives::CopyReporter;
 use super::containers::Shared;
 use super::image::{ImageError, ImageRequest};
-use super::release_images::release_name;
+use super::release_images::{release_name, remove_digest_names};
 use crate::engine::{EngineError, find_image_for, is_podman, report_of};
 
 /// An image in the engine.
@@ -54,7 +54,7 @@ impl Shared {
             Box::pin(self.get_image(client, request, report)).await?;
             found = find(client, project, image).await?;
         }
-        let found = found.ok_or_else(|| {
+        let mut found = found.ok_or_else(|| {
             LaunchFailure::Image(format!(
                 "this node does not have the image {} of the release, and the name now means another image; deploy with `--pull always` or `--build`",
                 image.display_name()
@@ -62,11 +62,31 @@ impl Shared {
         })?;
         if !image.uses_pinned_name {
             let id = image.id.clone().unwrap_or_else(|| report_of(&image.name, &found.inspected).content);
+            found = without_duplicate(client, found, &release_name(project, &id), image).await?;
             let engine_id = found.inspected.id.as_deref().unwrap_or_default();
             self.keep_image(client, project, &id, engine_id).await?;
         }
         Ok(found)
     }
+}
+
+/// Prefers the image that the project already keeps under `second_name`, if that has the same content as `found`.
+///
+/// The containerd image store has one image for each index. Only one of them can have the second name, and nothing would
+/// remove the others.
+async fn without_duplicate(
+    client: &Docker,
+    found: FoundImage,
+    second_name: &str,
+    image: &ReleaseImage,
+) -> Result<FoundImage, EngineError> {
+    let content = |inspected: &ImageInspect| report_of(&image.name, inspected).content;
+    let kept = find_image_for(client, second_name, image.platform.as_deref()).await?;
+    let kept =
+        kept.filter(|kept| kept.id != found.inspected.id && content(kept) == content(&found.inspected));
+    let Some(inspected) = kept else { return Ok(found) };
+    remove_digest_names(client, &found.inspected, None).await?;
+    Ok(FoundImage { reference: second_name.to_owned(), inspected })
 }
 
 /// Looks for the image under all names that it may have.

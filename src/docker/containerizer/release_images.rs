@@ -93,16 +93,27 @@ async fn second_names(client: &Docker) -> Result<Vec<String>, EngineError> {
 /// Removes a second name. If the image has no other tag, it is removed too, even though the engine knows it by digests.
 async fn remove_second_name(client: &Docker, name: &str) -> Result<(), EngineError> {
     let Some(image) = find_image(client, name).await? else { return Ok(()) };
-    // The containerd image store lists references with a digest among the tags, and Podman puts a registry before each name.
-    let mut tags = image.repo_tags.iter().flatten().filter(|tag| !tag.contains('@'));
-    if tags.all(|tag| tag.rsplit('/').next() == Some(name)) && !is_podman().await? {
-        let own_prefix = format!("{REPOSITORY}@");
-        for reference in image.repo_digests.iter().flatten().filter(|one| !one.starts_with(&own_prefix)) {
-            remove_image_name(client, reference).await?;
-        }
-    }
+    remove_digest_names(client, &image, Some(name)).await?;
     // This comes last. If a container still uses the image, the name stays, and the next list removes it.
     remove_image_name(client, name).await
+}
+
+/// Removes the names under which an image was pulled by digest, unless it has another tag than `own_tag`.
+pub(super) async fn remove_digest_names(
+    client: &Docker,
+    image: &ImageInspect,
+    own_tag: Option<&str>,
+) -> Result<(), EngineError> {
+    // The containerd image store lists references with a digest among the tags, and Podman puts a registry before each name.
+    let mut tags = image.repo_tags.iter().flatten().filter(|tag| !tag.contains('@'));
+    if tags.any(|tag| tag.rsplit('/').next() != own_tag) || is_podman().await? {
+        return Ok(());
+    }
+    let own_prefix = format!("{REPOSITORY}@");
+    for reference in image.repo_digests.iter().flatten().filter(|one| !one.starts_with(&own_prefix)) {
+        remove_image_name(client, reference).await?;
+    }
+    Ok(())
 }
 
 impl Reaper {
@@ -204,7 +215,6 @@ impl Shared {
         if present.as_deref() == Some(engine_id) {
             return Ok(());
         }
-        // The containerd image store has one image for each index, even if the content is the same.
         remove_second_name(client, &second_name).await?;
         tag_image(client, engine_id, &second_name).await
     }
