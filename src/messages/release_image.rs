@@ -63,6 +63,8 @@ pub struct ImageReport {
     /// The *content ID*: a digest of the layers and the runtime configuration. Unlike an engine's image ID, it is the same in
     /// all image stores, and attestations, compression and other platforms of an index do not affect it.
     pub content: String,
+    /// The ID of the image in this engine.
+    pub engine_id: Option<String>,
     /// Its digest in the repository that was asked for, if the engine knows one.
     pub digest: Option<String>,
     /// When it was built, in nanoseconds since 1970. 0 if that is unknown.

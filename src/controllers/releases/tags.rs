@@ -106,7 +106,8 @@ pub struct AdoptedImage {
 pub fn adopt(app: &AppSpec, query: &ImageQuery, reports: &[ImageReport]) -> Option<AdoptedImage> {
     let defined = with_tag(app.images().next()?);
     let label = |name: &str| app.kept.as_ref()?.identity.labels.get(name).cloned();
-    let mut image = ReleaseImage::of_reports(&defined, platform_of(app).as_deref(), reports);
+    let candidates = of_last_deploy(reports, label(compose_labels::IMAGE).as_deref());
+    let mut image = ReleaseImage::of_reports(&defined, platform_of(app).as_deref(), &candidates);
     let is_mixed = !reports.iter().all(|report| image.matches(report));
     image.contents.first_key_value()?;
     if pin_of(&defined).is_some() {
@@ -124,6 +125,17 @@ pub fn adopt(app: &AppSpec, query: &ImageQuery, reports: &[ImageReport]) -> Opti
         image.id = label(compose_labels::IMAGE);
     }
     Some(AdoptedImage { image, is_mixed })
+}
+
+/// Omits the alternatives to the image that the last deploy meant, if an engine knows that by the ID that it recorded.
+fn of_last_deploy(reports: &[ImageReport], recorded_id: Option<&str>) -> Vec<ImageReport> {
+    let meant =
+        recorded_id.and_then(|id| reports.iter().find(|report| report.engine_id.as_deref() == Some(id)));
+    let is_alternative = |report: &ImageReport| {
+        meant
+            .is_some_and(|meant| meant.architecture == report.architecture && meant.content != report.content)
+    };
+    reports.iter().filter(|report| !is_alternative(report)).cloned().collect()
 }
 
 /// Prepares the record in a new definition for storage.

@@ -91,6 +91,13 @@ fn replicas_with_different_images_get_the_newest_one_and_a_new_id() {
 }
 
 #[test]
+fn the_image_of_the_last_deploy_wins_even_if_it_is_older() {
+    let meant = ImageReport { engine_id: Some("engine-id".to_owned()), ..report("a", 0) };
+    let adopted = adopt(&old_service(NAME), &query("hash"), &[report("b", 2), meant]).unwrap();
+    assert_eq!(adopted, AdoptedImage { image: pulled("a"), is_mixed: true });
+}
+
+#[test]
 fn a_pinned_image_stands_for_a_tag_only_while_the_service_is_unchanged() {
     let adopted = |hash: &str| adopt(&old_service(PINNED), &query(hash), &[report("a", 1)]).unwrap().image;
     assert!(adopted("hash").is_for(NAME, None));

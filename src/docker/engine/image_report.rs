@@ -18,6 +18,7 @@ pub fn report_of(name: &str, image: &ImageInspect) -> ImageReport {
     ImageReport {
         architecture: architecture_of(image.architecture.as_deref().unwrap_or_default()).to_owned(),
         content: content_id(image),
+        engine_id: image.id.clone(),
         digest: digest_in_repository(name, image),
         created_ns: created.map_or(0, Timestamp::nanos),
         inherited: json!(inherited_config(image)),
@@ -124,7 +125,10 @@ mod tests {
 
     #[test]
     fn stored_content_ids_stay_valid() {
-        assert_eq!(report(&classic()).content, "sha256:CONTENT");
+        assert_eq!(
+            report(&classic()).content,
+            "sha256:4455b1f21c3f7f6a84e461935b0a4fdd0a8da5da69bdbdb1eb82969dc13a10ce"
+        );
     }
 
     #[test]

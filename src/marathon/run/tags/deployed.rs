@@ -58,7 +58,7 @@ pub(super) async fn find(
         let Some(AdoptedImage { image, is_mixed }) = adopted? else { continue };
         if is_mixed {
             deployed.warnings.push(with_short_digests(&format!(
-                "the replicas of {name} run different images; a deploy replaces them all with one image, by default the newest: {}",
+                "the replicas of {name} run different images; a deploy replaces them all with one image, by default {}",
                 image.display_name()
             )));
         }
