@@ -257,8 +257,7 @@ impl RunningMaster {
         let prober = prober(config, proxy.as_ref());
         let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, environment);
         let metrics = metrics(environment, number, &registry, &master, &service);
-        let tags_router =
-            tags(environment, &registry, &master).map(|tags| mesita_server::tags_router(Arc::new(tags)));
+        let image_routes = tags_router(environment, &registry, &master);
         let reports = environment.node_reports.clone();
         let apis = MasterApis {
             registry: registry.clone(),
@@ -284,24 +283,34 @@ impl RunningMaster {
             .merge(start_page_and_faults(&mut jobs, environment))
             .merge(mesita_server::history_router(leading))
             .merge(sessions_router(environment, &registry))
-            .merge(tags_router.unwrap_or_default())
+            .merge(image_routes)
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));
         let router = mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Master(diagnostics));
         let ApiSetup { router, leader, access } =
             peer_listener.open(&mut jobs, &registry, environment, router).await?;
         if config.allows_fault_injection {
-            let (leadership, journal) = (registry.watch_leadership(), environment.journal.clone());
-            jobs.spawn("journal", watch_leadership(leadership, number, journal));
+            let journal = environment.journal.clone();
+            jobs.spawn("journal", watch_leadership(registry.watch_leadership(), number, journal));
         }
-        // Each port of a master has all its APIs.
-        if let Some((master, marathon)) = listeners {
-            serve(&mut jobs, "master server", master, router.clone(), environment, access.clone(), pending());
-            let router = mesita_server::at_marathon_port(router);
-            serve(&mut jobs, "marathon server", marathon, router, environment, access.clone(), pending());
+        if let Some(listeners) = listeners {
+            serve_on_both(&mut jobs, listeners, router, environment, access.as_ref());
         }
         Ok(Self { jobs, registry, leader, addresses, peer, access, proxy })
     }
+}
+
+/// Each port of a master has all its APIs.
+fn serve_on_both(
+    jobs: &mut BackgroundJobs,
+    (master, marathon): (TcpListener, TcpListener),
+    router: axum::Router,
+    environment: &Environment,
+    access: Option<&mesita_server::Access>,
+) {
+    serve(jobs, "master server", master, router.clone(), environment, access.cloned(), pending());
+    let router = mesita_server::at_marathon_port(router);
+    serve(jobs, "marathon server", marathon, router, environment, access.cloned(), pending());
 }
 
 fn addresses_of(
@@ -400,6 +409,15 @@ fn tags(
     environment.config.peers.as_ref()?;
     let keys = environment.secret_keys.clone();
     Some(mesita_marathon::run::Tags { registry: registry.clone(), agents: master.clone(), keys })
+}
+
+fn tags_router(
+    environment: &Environment,
+    registry: &Registry,
+    master: &Arc<mesita_master::run::Handle>,
+) -> axum::Router {
+    let tags = tags(environment, registry, master);
+    tags.map(|tags| mesita_server::tags_router(Arc::new(tags))).unwrap_or_default()
 }
 
 /// Runs the health checks of the service framework. `proxy` leads them to the tasks of other nodes.

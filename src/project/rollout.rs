@@ -98,15 +98,7 @@ impl Rollout {
                 for warning in &receipt.warnings {
                     reporter.warning(warning);
                 }
-                let is_untouched = |service: &&ServiceDefinition| {
-                    !receipt.changes.contains_key(release::service_name(service))
-                };
-                let untouched = apply
-                    .services
-                    .iter()
-                    .filter(is_untouched)
-                    .map(|one| release::app_id_of(one).to_owned())
-                    .collect();
+                let untouched = untouched_apps(&apply, &receipt);
                 let rolls_back = receipt.monitoring.as_ref().is_some_and(|monitoring| monitoring.rolls_back);
                 let secrets = if rolls_back { replaced } else { ReplacedSecrets::default() };
                 let longest =
@@ -250,6 +242,13 @@ pub(crate) async fn replace_outdated(
         }
     }
     Ok(())
+}
+
+/// The IDs of the apps in a request that its release does not change.
+fn untouched_apps(apply: &Apply, receipt: &Receipt) -> Vec<String> {
+    let is_untouched =
+        |service: &&ServiceDefinition| !receipt.changes.contains_key(release::service_name(service));
+    apply.services.iter().filter(is_untouched).map(|one| release::app_id_of(one).to_owned()).collect()
 }
 
 #[cfg(test)]

@@ -51,13 +51,13 @@ impl Relay {
         Self { runtime: Runtime::new().expect("a runtime"), paths: Arc::default() }
     }
 
-    /// Listens at a socket, and returns its address.
-    fn at_socket(&self, socket: &Path) -> String {
+    /// Listens at a socket, and returns its address. It responds with 404 to the `missing` endpoints.
+    fn at_socket(&self, socket: &Path, missing: &'static [&str]) -> String {
         let listener = self.runtime.block_on(async { UnixListener::bind(socket) }).expect("a socket");
         let paths = Arc::clone(&self.paths);
         self.runtime.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(forward(stream, Arc::clone(&paths)));
+                tokio::spawn(forward(stream, Arc::clone(&paths), missing));
             }
         });
         format!("unix://{}", socket.display())
@@ -72,8 +72,8 @@ impl Relay {
                 let (tls, paths) = (tls.clone(), Arc::clone(&paths));
                 tokio::spawn(async move {
                     match tls {
-                        Some(tls) => forward(tls.accept(stream).await?, paths).await,
-                        None => forward(stream, paths).await,
+                        Some(tls) => forward(tls.accept(stream).await?, paths, &[]).await,
+                        None => forward(stream, paths, &[]).await,
                     }
                 });
             }
@@ -89,12 +89,20 @@ impl Relay {
 async fn forward(
     mut client: impl AsyncRead + AsyncWrite + Unpin,
     paths: Arc<Mutex<Vec<String>>>,
+    missing: &[&str],
 ) -> std::io::Result<()> {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") {
         line.push(client.read_u8().await?);
     }
-    paths.lock().expect("no panic").push(text(&line).split(' ').nth(1).unwrap_or_default().to_owned());
+    let path = text(&line).split(' ').nth(1).unwrap_or_default().to_owned();
+    paths.lock().expect("no panic").push(path.clone());
+    if missing.iter().any(|endpoint| path.ends_with(endpoint)) {
+        while !line.ends_with(b"\r\n\r\n") {
+            line.push(client.read_u8().await?);
+        }
+        return client.write_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n").await;
+    }
     let mut engine = UnixStream::connect("/var/run/docker.sock").await?;
     engine.write_all(&line).await?;
     tokio::io::copy_bidirectional(&mut client, &mut engine).await.map(drop)
@@ -158,10 +166,20 @@ fn built_project(step: &str, script: &str, more: &Value) -> Option<ComposeFolder
 }
 
 #[test]
+fn an_engine_without_the_endpoints_of_buildkit_still_builds() {
+    let Some(project) = built_project("echo built >/file", "cat /file", &json!({})) else { return };
+    let relay = Relay::new();
+    let address = relay.at_socket(&project.path().with_file_name("engine.sock"), &["/grpc", "/session"]);
+    assert_eq!(build_and_run(&project, &[("DOCKER_HOST", &address)]), "built");
+    let paths = relay.take_paths();
+    assert!(paths.iter().any(|path| path.contains("/build?")), "{paths:?}");
+}
+
+#[test]
 fn the_current_context_chooses_the_engine_and_each_request_names_a_version() {
     let Some(project) = built_project("echo built >/file", "cat /file", &json!({})) else { return };
     let relay = Relay::new();
-    let address = relay.at_socket(&project.path().with_file_name("engine.sock"));
+    let address = relay.at_socket(&project.path().with_file_name("engine.sock"), &[]);
     // The folder's name is the SHA-256 digest of the context's name.
     let folder = "contexts/meta/3fd30542fe3f61b14bd4a4b2dc0b6fb30fa6f63ebce52dd1778aaa8c4dc02cff";
     let context = json!({ "Name": "mine", "Endpoints": { "docker": { "Host": address } } });

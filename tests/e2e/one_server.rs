@@ -422,6 +422,17 @@ fn a_deploy_sends_only_the_layers_that_the_server_lacks() {
     assert!(fs::read(&layer).expect("it was sent again") == content);
 }
 
+#[test]
+fn an_image_is_saved_only_if_its_engine_cannot_reach_the_client() {
+    let Some(team) = Team::start() else { return };
+    for (version, engine, is_saved) in [("1", &team.laptop_engine, false), ("2", &team.server_engine, true)] {
+        save_lone_service(&team, version, &json!({}));
+        let output = team.run_with(engine, &["deploy", "--build"]).expect("deployed");
+        assert_eq!(output.contains("writing the image to a temporary file"), is_saved, "{output}");
+        team.wait_for_version(PUBLISHED, version);
+    }
+}
+
 /// `web` with a volume and a fixed port, so that its old instance ends first.
 fn save_lone_service(team: &Team, version: &str, more: &Value) {
     let mut web = json!({

@@ -34,7 +34,7 @@ const FILTERED: &str = "/ /ping /health /version /ui /ui/assets/{name} /api/v1 /
     /mesita/v1/archives/layers /mesita/v1/archives/processors /ui/codes /ui/sessions /api/v1/executor";
 
 /// Routes that must refuse the thing of another owner, each with such a thing in place of its part from the first `{`.
-const CHECKED: [(&str, &str); 15] = [
+const CHECKED: [(&str, &str); 17] = [
     ("/v2/apps/{*path}", "my-blog/swordfish"),
     ("/v2/groups/{*path}", "other"),
     ("/v2/pods/{*path}", "my-blog/swordfish"),
@@ -43,6 +43,8 @@ const CHECKED: [(&str, &str); 15] = [
     ("/v2/volumes/{name}", "my_blog_swordfish"),
     ("/secrets/v1/secret/default/{*name}", "my_blog/swordfish"),
     ("/mesita/v1/jobs/{*id}", "my-blog/swordfish"),
+    ("/mesita/v1/archives/projects/{project}", "my-blog"),
+    ("/mesita/v1/archives/projects/{project}/releases/{number}", "my-blog/releases/1"),
     ("/mesita/v1/projects/{name}", "my-blog"),
     ("/mesita/v1/projects/{name}/{operation}", "my-blog/stop"),
     ("/mesita/v1/projects/{name}/releases/{number}", "my-blog/releases/1"),

@@ -243,11 +243,13 @@ fn another_build_of_the_same_content_replaces_no_container() {
     site.run("shop", &["deploy"]);
     let replicas = site.assert_serves("shop", "v1");
 
+    let images = [0, 1].map(|node| site.images(node));
     assert_ne!(site.registry.push(site.cluster.machine(0), "main", "v1", "the second build"), first);
     for command in ["plan", "deploy"] {
         assert_mentions(&site.run("shop", &[command]), &["unchanged"]);
     }
     assert_eq!(site.assert_serves("shop", "v1"), replicas);
+    assert_eq!([0, 1].map(|node| site.images(node)), images);
 
     site.write("shop", "absent", &json!({ "build": "./missing" }));
     assert_mentions(&site.fail("shop", &["deploy", "--no-build"]), &["nothing was changed", "app:absent"]);
@@ -257,6 +259,32 @@ fn another_build_of_the_same_content_replaces_no_container() {
     site.write("shop", "main", &json!({ "pull_policy": "always" }));
     site.run("shop", &["deploy"]);
     site.assert_serves("shop", "v2");
+}
+
+#[test]
+fn an_outdated_image_on_the_client_is_not_deployed() {
+    let Some(site) = Site::with_login() else { return };
+    site.write("shop", "main", &json!({}));
+    site.push("main", "v1");
+    // The engine of the second node also serves as that of a laptop, which pulls the tag once and then loses its access.
+    let on_laptop = |arguments: &[&str]| {
+        let mut command = site.command("shop", arguments);
+        expect_exit(&output_of(command.env("DOCKER_HOST", site.cluster.engines[1].address())), true)
+    };
+    site.log_client_in("shop", JOB);
+    let mut pull = site.command("shop", &["compose", "pull"]);
+    pull.env_remove("MESITA_ADDR").env("DOCKER_HOST", site.cluster.engines[1].address());
+    expect_exit(&output_of(&mut pull), true);
+    assert_eq!(site.images(1).len(), 1);
+    site.registry.expire_job();
+
+    site.push("main", "v2");
+    site.run("shop", &["deploy"]);
+    let replicas = site.assert_serves("shop", "v2");
+    for arguments in [&["deploy"][..], &["deploy", "--pull", "always"]] {
+        assert_mentions(&on_laptop(arguments), &["unchanged"]);
+    }
+    assert_eq!(site.assert_serves("shop", "v2"), replicas);
 }
 
 #[test]
@@ -285,7 +313,7 @@ fn registry_credentials_belong_to_one_project() {
     site.assert_serves("shop", "v2");
     assert_mentions(&site.fail("other", &["deploy"]), &denied);
 
-    for arguments in [&["export"][..], &["releases", "--json"], &["status", "--json"]] {
+    for arguments in [&["export"][..], &["releases", "--json"], &["ps", "web", "--json"]] {
         seen += &site.run("shop", arguments);
     }
     for user in [TEAM, JOB] {
@@ -323,7 +351,7 @@ fn services_outlast_their_registry() {
     wait_for("a new container", || site.replica("shop", 1).filter(|new| new.id != replicas[1].id));
     site.run("shop", &["restart"]);
     site.assert_serves("shop", "v2");
-    // Unused images that have no tag go, but those of releases stay.
+    // This removes unused images without a tag, but not the images of releases.
     for node in [0, 1] {
         site.ask_engine(node, "POST", "/images/prune");
     }
@@ -409,7 +437,9 @@ fn an_upgrade_adopts_the_running_images() {
     assert_ne!(mixed[0].page, mixed[1].page);
     site.push("stable", "v4");
 
-    site.cluster.binary = program().get_program().into();
+    // The client is upgraded before the nodes.
+    let old_binary = std::mem::replace(&mut site.cluster.binary, program().get_program().into());
+    assert_mentions(&site.run("shop", &["deploy"]), &["unchanged"]);
     for node in [1, 0] {
         site.cluster.nodes[node].kill();
         site.cluster.restart(node);
@@ -424,10 +454,19 @@ fn an_upgrade_adopts_the_running_images() {
     }
     assert_eq!(site.assert_serves("shop", "v1"), replicas);
     site.run("shop", &["restart"]);
-    site.assert_serves("shop", "v1");
+    let replicas = site.assert_serves("shop", "v1");
 
     assert_mentions(&site.run("mixed", &["plan"]), &["different images"]);
     assert_eq!(running(&site, "mixed"), mixed);
     site.run("mixed", &["deploy"]);
     site.assert_serves("mixed", "v3");
+
+    // A client that is not upgraded neither restarts services nor lets replicas differ.
+    site.cluster.binary = old_binary;
+    site.run("shop", &["deploy"]);
+    assert_eq!(site.assert_serves("shop", "v1"), replicas);
+    site.push("main", "v5");
+    site.write("mixed", "main", &json!({ "pull_policy": "always" }));
+    site.run("mixed", &["deploy"]);
+    site.assert_serves("mixed", "v5");
 }

@@ -40,7 +40,7 @@ pub(crate) enum ImageCommand {
     /// They are encrypted like secrets, and apply to the project of the current directory. Without --username, the
     /// command copies the credentials that `docker login` has stored on this machine.
     Login(Login),
-    /// Remove the credentials for a registry from the cluster, including those of `deploy --with-registry-auth`.
+    /// Remove the credentials for a registry from the cluster, including any that `deploy --with-registry-auth` has passed.
     Logout(LoginTarget),
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn prepare_here(
 /// Chooses the images for a release on nodes. A preview builds nothing.
 ///
 /// # Errors
-/// Those of [`choose`].
+/// The same as [`choose`].
 pub(crate) async fn choose_for_nodes(
     cluster: &ClusterArchives,
     loaded: &Loaded,

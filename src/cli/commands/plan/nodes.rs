@@ -32,7 +32,7 @@ pub(super) struct Nodes {
     warnings: Vec<String>,
     /// The secrets of the project, which `deploy` puts into the store of the cluster.
     pub(super) own_secrets: Vec<String>,
-    /// Those of them that have another value in the store.
+    /// The secrets that have another value in the secret store.
     pub(super) changed_secrets: BTreeSet<String>,
 }
 

@@ -13,6 +13,8 @@
 mod agents;
 mod deployed;
 mod distribution;
+#[cfg(test)]
+mod tests;
 mod unrecorded;
 
 use std::collections::BTreeMap;
