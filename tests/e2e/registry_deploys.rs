@@ -211,6 +211,11 @@ fn a_release_keeps_its_image_until_a_deploy_follows_the_tag() {
     assert_mentions(&site.run("shop", &["releases"]), &[short(&first), short(&second)]);
     site.run("shop", &["rollback"]);
     site.assert_serves("shop", "v1");
+
+    site.run("shop", &["compose", "up", "--detach", "--force-recreate"]);
+    site.assert_serves("shop", "v1");
+    site.run("shop", &["compose", "up", "--detach", "--pull", "always"]);
+    site.assert_serves("shop", "v2");
 }
 
 #[test]

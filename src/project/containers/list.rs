@@ -112,7 +112,7 @@ pub struct ProjectContainers {
     /// The name of the project.
     pub project: String,
     /// False if this machine has no engine. It then has no containers either.
-    has_engine: bool,
+    pub(super) has_engine: bool,
 }
 
 impl ProjectContainers {

@@ -47,6 +47,9 @@ impl ProjectContainers {
     /// # Errors
     /// The engine does not answer.
     pub async fn resources(&self) -> Result<Resources> {
+        if !self.has_engine {
+            return Ok(Resources::default());
+        }
         let listing = tokio::try_join!(
             self.client.list_networks(None::<ListNetworksOptions>),
             self.client.list_volumes(None::<ListVolumesOptions>)

@@ -120,7 +120,7 @@ impl<'a> PreparedApply<'a> {
         check_container_names(&loaded.project)?;
         prerequisites::check_start_intervals(&loaded.project)?;
         let project = Project::of_compose(loaded.project.name.clone(), &loaded.project.folder);
-        let engine = ProjectContainers::connect(&loaded.project.name).await?;
+        let engine = ProjectContainers::connect_for(&project, session.cluster).await?;
         let containers = engine.list().await?;
         let running = finder(session, &project, &containers).running().await?;
         let target = running.as_ref().map(|found| &found.cluster.target);
