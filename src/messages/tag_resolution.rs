@@ -22,6 +22,9 @@ pub const PROJECT_IMAGES_PATH: &str = "/mesita/v1/archives/projects";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ResolveRequest {
+    /// A random number, which stays the same while the client repeats its request. It keeps a command from getting the late
+    /// result of a lookup that an earlier command has abandoned, because the tag may have moved since.
+    pub command_id: u64,
     /// The images, by the names of their services.
     pub services: BTreeMap<String, ImageQuery>,
     /// The digests from earlier responses, by image name.
@@ -165,6 +168,8 @@ pub enum ImageCall {
     Ping,
     /// Asks the registry for the digest of a tag.
     Lookup {
+        /// [`ResolveRequest::command_id`].
+        command_id: u64,
         /// The image name.
         name: String,
         /// The `platform` of the service. Only Podman needs it, because it must pull the image.

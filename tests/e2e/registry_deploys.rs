@@ -365,6 +365,21 @@ fn services_outlast_their_registry() {
 }
 
 #[test]
+fn tags_are_resolved_although_the_engine_of_one_node_hangs() {
+    let Some(site) = Site::with_login() else { return };
+    site.write("shop", "main", &json!({}));
+    site.push("main", "v1");
+    site.run("shop", &["deploy"]);
+    for (node, engine) in site.cluster.engines.iter().enumerate() {
+        let digest = site.push("main", &format!("without node {node}"));
+        engine.signal("STOP");
+        let plan = output_of(&mut site.command("shop", &["plan", "--pull", "always"]));
+        engine.signal("CONT");
+        assert_mentions(&expect_exit(&plan, true), &["1 changed", short(&digest)]);
+    }
+}
+
+#[test]
 fn a_second_deploy_is_rejected_or_queues() {
     let Some(site) = Site::with_login() else { return };
     site.push("main", "v1");

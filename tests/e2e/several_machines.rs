@@ -15,7 +15,7 @@ use crate::harness::needs::{Need, is_root};
 use crate::machines::{Machine, Machines, with_binary};
 use crate::nodes::{Node, command, token};
 use crate::reaping::ContainerCleanup;
-use crate::support::{TOKEN, end, output_of, program, wait_for};
+use crate::support::{TOKEN, end, output_of, program, signal_process, wait_for};
 
 /// The engine of another machine. Dropping it ends it.
 pub(crate) struct OtherEngine {
@@ -81,6 +81,10 @@ impl OtherEngine {
 
     pub(crate) fn socket(&self) -> PathBuf {
         self.folder.path().join("socket")
+    }
+
+    pub(crate) fn signal(&self, signal: &str) {
+        signal_process(self.process.id(), signal);
     }
 
     /// Its address, for DOCKER_HOST.

@@ -43,7 +43,7 @@ impl Shared {
         let connect = || self.engine.client();
         let outcome = match call {
             ImageCall::Ping => Ok(ImageReply::Images(Vec::new())),
-            ImageCall::Lookup { name, platform, login, timeout_ms } => {
+            ImageCall::Lookup { name, platform, login, timeout_ms, .. } => {
                 check_image(&name).map_err(EngineError::Request)?;
                 let timeout = Duration::from_millis(timeout_ms);
                 let found =

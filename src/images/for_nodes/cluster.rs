@@ -32,6 +32,7 @@ pub(super) async fn resolve(
     deadline: Deadline,
 ) -> Result<ResolvedTags> {
     let mut request = ResolveRequest {
+        command_id: rand::random(),
         services: queries.clone(),
         logins: logins.clone(),
         is_preview: choice.is_preview,

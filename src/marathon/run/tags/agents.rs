@@ -87,13 +87,24 @@ impl<'a> ProjectAgents<'a> {
         call: &ImageCall,
     ) -> Result<ImageReply, Option<String>> {
         let mut problem = None;
-        for agent in agents.into_iter().take(MAX_ATTEMPTS) {
+        let mut agents = agents.into_iter().take(MAX_ATTEMPTS);
+        while let Some(agent) = agents.next() {
             match self.calls.call_images(agent.id, call.clone()).await {
+                Ok(ImageReply::Pending) => return Ok(self.result_of_others(agents.collect(), call).await),
                 Ok(reply) => return Ok(reply),
                 Err(error) => problem = Some(format!("{}: {error}", agent.machine)),
             }
         }
         Err(problem)
+    }
+
+    /// Lets other agents overtake one that takes long, because its engine may hang. Their failures do not count, because it
+    /// may still succeed.
+    async fn result_of_others(&self, agents: Vec<&Candidate<'_>>, call: &ImageCall) -> ImageReply {
+        let replies =
+            join_all(agents.iter().map(|agent| self.calls.call_images(agent.id, call.clone()))).await;
+        let is_result = |reply: &ImageReply| matches!(reply, ImageReply::Digest(_) | ImageReply::Images(_));
+        replies.into_iter().flatten().find(is_result).unwrap_or(ImageReply::Pending)
     }
 
     /// Collects the images that the nearby agents report.

@@ -188,6 +188,7 @@ impl Resolver<'_> {
             return Ok(Some(Ok(digest.to_owned())));
         }
         let call = ImageCall::Lookup {
+            command_id: self.request.command_id,
             name: query.name.clone(),
             platform: query.platform.clone(),
             login: self.login_for(&query.name)?,

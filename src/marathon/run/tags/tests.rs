@@ -147,12 +147,22 @@ async fn a_plan_does_not_pull_the_image_of_a_new_service() {
 }
 
 #[tokio::test]
-async fn another_agent_replaces_one_whose_engine_hangs() {
-    let agents = Agents::new(&["amd64-1", "amd64-2"], |agent, call| match agent {
+async fn another_agent_replaces_one_whose_engine_is_down_or_hangs() {
+    let agents = Agents::new(&["amd64-1", "amd64-2", "amd64-3"], |agent, call| match agent {
         "amd64-1" => Err(ApiError::Unavailable("Docker does not respond".to_owned())),
+        "amd64-2" => Ok(ImageReply::Pending),
         _ => working(agent, call),
     });
     assert_eq!(agents.image(&request(TagPolicy::Always)).await.contents.len(), 1);
+}
+
+#[tokio::test]
+async fn a_slow_agent_may_succeed_although_others_fail() {
+    let agents = Agents::new(&["amd64-1", "amd64-2"], |agent, _| match agent {
+        "amd64-1" => Ok(ImageReply::Pending),
+        _ => Ok(ImageReply::Failed(failure(FailureKind::Other))),
+    });
+    assert_eq!(agents.resolution(&request(TagPolicy::Always)).await, Resolution::Pending);
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ impl Tags {
                     .push((service, ImageQuery { name, platform: platform_of(&app), ..Default::default() })),
             }
         }
-        let request = ResolveRequest::default();
+        let request = ResolveRequest { command_id: rand::random(), ..ResolveRequest::default() };
         let resolver = self.resolver(&state, project, &request);
         let mut queries: Vec<ImageQuery> = resolved.iter().map(|(_, query)| query.clone()).collect();
         queries.sort_by(|one, other| one.name.cmp(&other.name));
