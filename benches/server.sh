@@ -137,6 +137,7 @@ measure_deploy() {
     ours=$(median ours.seconds)
     row "from the built image until it answers" "$floor s (ssh and Compose)" "$ours s" "$(calculate "$ours / $floor")×" \
         "≤ $(calculate "$(median start.seconds) + 2") s"
+    row "start of the service alone (Compose)" "$(median start.seconds) s" "" "" ""
     row "sent" "$(median plain.megabytes) MB" "$(median ours.megabytes) MB" "" "≤ 5 MB"
     quietly from_laptop ours down
 }
