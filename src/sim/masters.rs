@@ -267,6 +267,10 @@ impl Process {
                 Ok(planned) => planned.plan,
                 // The project does not exist, or is being deleted.
                 Err(MarathonError::NotFound(_) | MarathonError::Exists(_)) => return self.next_change(now),
+                // Another release has changed the image since this request resolved its tag.
+                Err(MarathonError::Locked(deployments)) if deployments.is_empty() => {
+                    return self.next_change(now);
+                }
                 Err(refusal) => panic!("{change:?} is refused: {refusal}"),
             },
         };
