@@ -265,7 +265,7 @@ fn measure_all() {
     for &(files, kibibytes, cache) in VOLUMES.iter().chain(large) {
         let rounds: Vec<_> = (0..ROUNDS).map(|_| measure(files, kibibytes, cache)).collect();
         let (floor, ours, memory) = summarise(&rounds);
-        rounds.iter().for_each(|(floor, ours, _)| eprintln!("tar {floor:.1?}, move {ours:.1?}"));
+        rounds.iter().for_each(|Round { floor, ours, .. }| eprintln!("tar {floor:.1?}, move {ours:.1?}"));
         let place = match cache {
             Cache::Warm => "the page cache",
             Cache::Cold => "the disk",
