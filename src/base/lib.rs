@@ -8,9 +8,12 @@ pub mod backoff;
 pub mod clock;
 pub mod connections;
 pub mod deadlines;
+pub mod exhaustion;
 pub mod future;
 pub mod host;
+pub mod http2;
 pub mod id;
+pub mod limits;
 pub mod nearest;
 pub mod netlink;
 #[cfg(planted)]

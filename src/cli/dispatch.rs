@@ -25,11 +25,22 @@ use crate::output::{self, Report};
 use crate::routing::{self, Route, documented_program};
 use crate::{compose, config_layers, own_log, runtime, suggestions};
 
+/// Descriptors that a command needs to start its runtime and to look for its project and cluster. Without them, it would
+/// report those as missing.
+const MIN_FREE_DESCRIPTORS: usize = 12;
+
 /// Runs the program and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
+    mesita_os::open_files::raise();
     if let Some(arguments) = launcher_arguments() {
         return mesita_agent::containerizer::launcher::main(arguments);
+    }
+    // A launcher also runs inside tasks, whose limits are their own choice.
+    let is_launcher = std::env::args_os().nth(1).is_some_and(|word| word == "launcher");
+    if !is_launcher && let Err(exhaustion) = mesita_os::open_files::check_available(MIN_FREE_DESCRIPTORS) {
+        eprintln!("error: mesita {exhaustion}");
+        return Exit::Error.into();
     }
     let program = routing::program();
     let (words, mut choice) = match routing::route(&program, std::env::args_os().collect()) {

@@ -1,4 +1,4 @@
-//! Two pages of the manual, and a section of a third, are generated from the code. With `MESITA_UPDATE=1`, these tests write them again.
+//! Three pages of the manual, and a section of a fourth, are generated from the code. With `MESITA_UPDATE=1`, these tests write them again.
 
 use std::path::Path;
 
@@ -59,6 +59,22 @@ fn the_page_of_keys_is_current() {
         page += &format!("| `{}`<br>`{}`{flag} | {cells} | {commands} |\n", key.name, key.variable);
     }
     compare("configuration.md", &page);
+}
+
+#[test]
+fn the_table_of_limits_is_current() {
+    const PAGE: &str = "limits.md";
+    let marker = format!("<!-- Generated: {UPDATE} -->\n\n");
+    let mut table = "| area | what is limited | maximum | remedy |\n|---|---|---|---|\n".to_owned();
+    for (area, limits) in mesita_base::limits::SECTIONS {
+        for limit in *limits {
+            table += &format!("| {area} | {} | {} | {} |\n", limit.subject, limit.shown_max(), limit.remedy);
+        }
+    }
+    let page = std::fs::read_to_string(docs().join(PAGE)).expect("readable");
+    let (before, rest) = page.split_once(&marker).expect("the marker");
+    let after = rest.find("\n## ").map_or("", |start| &rest[start..]);
+    compare(PAGE, &format!("{before}{marker}{table}{after}"));
 }
 
 #[test]

@@ -22,6 +22,7 @@ use mesita_api::negotiate::Encoding;
 use mesita_api::pieces::Pieces;
 use mesita_api::recordio::Decoder;
 use mesita_api::v1::{agent, master, scheduler};
+use mesita_base::exhaustion::Exhaustion;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::AgentId;
 use mesita_base::text::{root_cause, url_without_password, without_passwords};
@@ -322,7 +323,13 @@ impl HttpClient {
         self.client.request(request).await.map_err(|error| self.unreachable(&error))
     }
 
-    pub(super) fn unreachable(&self, error: &dyn std::error::Error) -> ApiError {
+    pub(super) fn unreachable(&self, error: &(dyn std::error::Error + 'static)) -> ApiError {
+        if let Some(exhaustion) = Exhaustion::of(error) {
+            let server = &self.shown_base;
+            return ApiError::Internal(format!(
+                "cannot connect to {server}, because this process {exhaustion}"
+            ));
+        }
         let cause = error.source().map(root_cause);
         if cause.and_then(|cause| cause.downcast_ref::<hyper::Error>()).is_some_and(hyper::Error::is_parse) {
             return ApiError::Unreachable(format!(

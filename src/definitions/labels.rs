@@ -16,7 +16,7 @@ use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
 use super::ids;
 
 /// The labels that no container depends on. A release that changes only these keeps the containers of a service.
-pub const CLUSTER_ONLY_LABELS: [&str; 10] = [
+pub const CLUSTER_ONLY_LABELS: [&str; 11] = [
     BACKUPS,
     DEPLOY_POLICY,
     jobs::SCHEDULE,
@@ -25,6 +25,7 @@ pub const CLUSTER_ONLY_LABELS: [&str; 10] = [
     releases::FAILURE_ACTION,
     releases::MONITOR,
     DEPENDS_ON,
+    crate::default_reservation::RESERVES_CPUS,
     crate::routes::REMOVED_BY_RELEASE,
     crate::routes::ROUTES_TAKEN_AT,
 ];

@@ -7,6 +7,7 @@ mod check_tasks;
 mod coexist;
 mod constraints;
 mod containers;
+pub mod default_reservation;
 #[cfg(test)]
 mod definitions_tests;
 mod deploy_clock;
@@ -58,7 +59,7 @@ pub use patterns::Pattern;
 pub use persistent::{PersistentVolumeSpec, check_reserved};
 pub use pods::{ContainerSpec, PodSpec, check_pod, check_reserved_by_pod, is_pod_document, read_pod};
 pub use policies::Policies;
-pub use ports::{HostPort, PortSpec, Protocols, SERVICE_PORTS, UsedPort};
+pub use ports::{HostPort, PortSpec, Protocols, SERVICE_PORTS, UsedPort, colliding_ports};
 pub use secrets::{check_secret_name, needed_secrets};
 pub use spec::{AppSpec, KillSelection, NetworkMode};
 pub use task_checks::{ReadinessSpec, StatusCheckSpec, StatusProbe};

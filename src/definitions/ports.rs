@@ -122,6 +122,19 @@ impl PortSpec {
     }
 }
 
+/// The ports among `wanted` that collide with one of `used`. Both can be ranges with thousands of ports.
+pub fn colliding_ports(
+    wanted: impl Iterator<Item = UsedPort>,
+    used: impl Iterator<Item = UsedPort>,
+) -> impl Iterator<Item = UsedPort> {
+    let mut by_number: BTreeMap<u32, Vec<UsedPort>> = BTreeMap::new();
+    for port in used {
+        by_number.entry(port.number).or_default().push(port);
+    }
+    wanted
+        .filter(move |port| by_number.get(&port.number).into_iter().flatten().any(|used| used.collides(port)))
+}
+
 /// The fixed ports in the parameters `publish` of an app.
 pub(super) fn published<'a>(parameters: impl Iterator<Item = &'a Parameter>) -> Vec<UsedPort> {
     let ports = parameters.filter_map(|parameter| match parameter {

@@ -42,6 +42,8 @@ pub struct AppSpec {
     pub network: NetworkMode,
     /// The resources of each instance without its ports: those of its tasks, and those of its executor.
     pub resources: Resources,
+    /// What the definition has in addition, but an instance does not need ([`super::default_reservation`]).
+    pub default_reservation: Resources,
     /// The ports of the tasks, by position.
     pub ports: Vec<PortSpec>,
     /// The flags of `docker run`, by position. None for a malformed one.
@@ -145,7 +147,8 @@ impl AppSpec {
     #[must_use]
     pub fn new(app: App) -> Self {
         let AppLabels { restart, mut depends_on, health, kept } = AppLabels::of(&app);
-        let mut resources = amounts(app.cpus, app.mem, app.disk, app.gpus);
+        let default_reservation = super::default_reservation::of(&app, kept.as_deref());
+        let mut resources = amounts(app.cpus, app.mem, app.disk, app.gpus).without(&default_reservation);
         resources.add(&of_executor(&app));
         let parameters: Vec<Option<Parameter>> = flags(&app).iter().map(|flag| flag.parsed()).collect();
         let valid = || parameters.iter().flatten();
@@ -160,6 +163,7 @@ impl AppSpec {
             role: Role::new(mesita_api::project_scope::task_role(&app)),
             network: NetworkMode::of(&app),
             resources,
+            default_reservation,
             ports: ports::of_app(&app),
             published: ports::published(valid()),
             constraints: app.constraints.iter().map(|constraint| Constraint::new(constraint)).collect(),
@@ -313,6 +317,18 @@ impl AppSpec {
     fn accepts_role(&self, role: &str) -> bool {
         let accepted = &self.definition.accepted_resource_roles;
         accepted.is_empty() || accepted.iter().any(|accepted| accepted == role)
+    }
+
+    /// The amount of a resource, in thousandths, that an instance counts against quota and in the load of its node.
+    #[must_use]
+    pub fn counted_milli(&self, name: &str) -> i64 {
+        self.resources.milli(name) + self.default_reservation.milli(name)
+    }
+
+    /// The fixed ports of the host that are not port mappings.
+    #[must_use]
+    pub fn published_ports(&self) -> &[UsedPort] {
+        &self.published
     }
 
     /// The resources of a task with these host ports. Zeros mean no port.

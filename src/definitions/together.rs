@@ -12,8 +12,8 @@ use crate::DependencyError;
 /// need, and so on. A dependency on a group counts once for each app in it.
 pub(crate) const MAX_DEPENDENCIES: usize = 1_000_000;
 
-/// Most groups that users created. Every change of a group reads all of them.
-const MAX_GROUPS: usize = 10_000;
+/// Most groups that users created.
+const MAX_GROUPS: usize = mesita_base::limits::GROUPS.max;
 
 /// Checks the rules that concern several apps, and the groups that users created. Each app must be valid by itself.
 ///

@@ -12,6 +12,7 @@ use hyper::client::conn::http2;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioExecutor;
 use mesita_base::future::BoxFuture;
+use mesita_base::http2::TRUSTED_CONNECTION_WINDOW_BYTES;
 use mesita_compose::reader::model::{Build, NamedContext};
 use mesita_docker::engine::{PullError, RegistryLogins};
 use tokio::task::JoinSet;
@@ -25,7 +26,7 @@ use super::grants::Grants;
 use super::output::BuildOutput;
 use super::proto::control::control_client::ControlClient;
 use super::proto::control::{BuildRequest, Caches, Exporter, StatusRequest, WorkersRequest};
-use super::session::{ConnectError, Session, upgrade};
+use super::session::{ConnectError, MAX_HEADER_BYTES, Session, upgrade};
 
 /// Start of the name of the step that looks for a base image.
 const BASE_IMAGE_STEP: &str = "[internal] load metadata for ";
@@ -99,7 +100,11 @@ impl tower_service::Service<Request<Body>> for Channel {
 /// Connects to BuildKit. Dropping the set closes the connection, and the engine then stops its builds.
 async fn connect() -> Result<(ControlClient<Channel>, JoinSet<Result<(), hyper::Error>>), ConnectError> {
     let stream = upgrade("/grpc", &[]).await?;
-    let (calls, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
+    let (calls, connection) = http2::Builder::new(TokioExecutor::new())
+        .initial_connection_window_size(TRUSTED_CONNECTION_WINDOW_BYTES)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .handshake(stream)
+        .await?;
     let mut driver = JoinSet::new();
     driver.spawn(connection);
     let control = ControlClient::with_origin(Channel(calls), Uri::from_static("http://docker"));

@@ -19,7 +19,7 @@ use super::proto::ssh::ssh_server::Ssh;
 use super::proto::ssh::{AgentReply, AgentRequest, Chunk};
 
 /// Maximum size of a secret (BuildKit's own limit).
-const MAX_SECRET_BYTES: u64 = 500 << 10;
+const MAX_SECRET_BYTES: u64 = mesita_base::limits::BUILD_SECRET.max_u64();
 /// Bytes that are read from an SSH agent at once.
 const CHUNK_BYTES: usize = 32 << 10;
 /// The id of `RUN --mount=type=ssh` without one.

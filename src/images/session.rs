@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper::{Request as HttpRequest, StatusCode};
 use hyper_util::rt::TokioExecutor;
+use mesita_base::http2::TRUSTED_CONNECTION_WINDOW_BYTES;
 use mesita_docker::engine::{Credentials, EngineError, RawConnection, RegistryLogins};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,6 +46,10 @@ const METHODS: [&str; 6] = [
     CHECK_AGENT_PATH,
     FORWARD_AGENT_PATH,
 ];
+
+/// Maximum size of the headers of a call to or from BuildKit. They have all patterns of `.dockerignore`, and an error has
+/// the whole Dockerfile.
+pub(super) const MAX_HEADER_BYTES: u32 = 16 << 20;
 
 /// Why there is no connection to BuildKit.
 #[derive(Debug, thiserror::Error)]
@@ -111,8 +116,14 @@ impl Session {
                 }
             }
         });
-        let served = http2::Builder::new(TokioExecutor::new()).serve_connection(self.stream, respond).await;
-        if let Err(error) = served {
+        let served = http2::Builder::new(TokioExecutor::new())
+            .initial_connection_window_size(TRUSTED_CONNECTION_WINDOW_BYTES)
+            .max_header_list_size(MAX_HEADER_BYTES)
+            .max_concurrent_streams(None)
+            .max_pending_accept_reset_streams(usize::MAX)
+            .max_local_error_reset_streams(None)
+            .serve_connection(self.stream, respond);
+        if let Err(error) = served.await {
             tracing::debug!(%error, "the session of a build ended");
         }
     }

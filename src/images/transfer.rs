@@ -1,12 +1,12 @@
 //! Sends the files of a folder that the engine lacks (github.com/tonistiigi/fsutil, `send.go`).
 //!
-//! Two jobs run at the same time: one describes all files, and the other sends the content of those that the engine
-//! asks for. The engine has the others from an earlier build. Only a few pieces of content are in memory at any time.
+//! Three jobs run at the same time: one describes all files, one reads the engine's requests, and one sends the content of
+//! the requested files. The engine has the others from an earlier build. Only a few pieces of content are in memory at any time.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
 use tokio::sync::mpsc::Sender;
 use tonic::{Status, Streaming};
@@ -16,7 +16,7 @@ use super::patterns::PatternError;
 use super::proto::{FileDescription, Packet, PacketKind};
 
 /// Number of packets that wait until the engine takes them.
-pub(super) const QUEUED_PACKETS: usize = 16;
+pub(super) const QUEUED_PACKETS: usize = 64;
 /// Bytes of content in a packet. The engine accepts up to 4 MiB.
 const CONTENT_BYTES: u64 = 256 << 10;
 
@@ -63,7 +63,13 @@ pub(super) async fn send(files: Files, requests: Streaming<Packet>, packets: Pac
         let packets = packets.clone();
         blocking(move || describe(&files, &paths, &packets))
     };
-    let sent = tokio::try_join!(describe, answer(&folder, &paths, requests, &packets));
+    // The engine requests each file at most once, which bounds this queue.
+    let (queue, queued) = mpsc::channel();
+    let answer = {
+        let packets = packets.clone();
+        blocking(move || answer(&folder, &paths, &queued, &packets))
+    };
+    let sent = tokio::try_join!(describe, read_requests(requests, queue), answer);
     if let Err(problem) = sent {
         let error =
             Packet { kind: PacketKind::Error.into(), data: problem.to_string().into(), ..Packet::default() };
@@ -94,31 +100,51 @@ fn describe(files: &Files, paths: &Paths, packets: &Packets) -> Result<(), Trans
     Ok(put(packets, Packet::default())?)
 }
 
-/// Sends the content of the files that the engine asks for.
-async fn answer(
-    folder: &Path,
-    paths: &Paths,
+/// What the engine asks for.
+enum Wanted {
+    /// The content of the file with this number.
+    Content(u32),
+    /// The confirmation of the end.
+    End,
+}
+
+/// Reads requests as they arrive. HTTP/2 treats many small messages that wait unread as a flood.
+async fn read_requests(
     mut requests: Streaming<Packet>,
-    packets: &Packets,
+    queue: mpsc::Sender<Wanted>,
 ) -> Result<(), TransferError> {
     while let Some(request) = requests.message().await? {
-        match request.kind() {
-            PacketKind::Request => {
-                let id = request.id;
+        let wanted = match request.kind() {
+            PacketKind::Request => Wanted::Content(request.id),
+            PacketKind::End => Wanted::End,
+            PacketKind::Error => return Err(TransferError::Aborted(request.data)),
+            // Only this side sends these.
+            PacketKind::Description | PacketKind::Content => continue,
+        };
+        // If `answer` has stopped, it reports why.
+        if queue.send(wanted).is_err() || request.kind() == PacketKind::End {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Sends the content of the files that the engine asks for.
+fn answer(
+    folder: &Path,
+    paths: &Paths,
+    queued: &mpsc::Receiver<Wanted>,
+    packets: &Packets,
+) -> Result<(), TransferError> {
+    for wanted in queued {
+        match wanted {
+            Wanted::Content(id) => {
                 let place = usize::try_from(id).unwrap_or(usize::MAX);
                 let path = paths.lock().unwrap_or_else(PoisonError::into_inner).get(place).cloned();
                 let path = path.ok_or(TransferError::UnknownFile(id))?;
-                let file = folder.join(&path);
-                let packets = packets.clone();
-                blocking(move || Ok(send_content(&file, &path, id, &packets)?)).await?;
+                send_content(&folder.join(&path), &path, id, packets)?;
             }
-            PacketKind::End => {
-                let end = Packet { kind: PacketKind::End.into(), ..Packet::default() };
-                return packets.send(Ok(end)).await.map_err(|_| SendError::Ended.into());
-            }
-            PacketKind::Error => return Err(TransferError::Aborted(request.data)),
-            // Only this side sends these.
-            PacketKind::Description | PacketKind::Content => {}
+            Wanted::End => put(packets, Packet { kind: PacketKind::End.into(), ..Packet::default() })?,
         }
     }
     Ok(())

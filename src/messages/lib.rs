@@ -21,6 +21,7 @@ pub mod images;
 mod interfaces;
 pub mod listed;
 pub mod operations;
+pub mod output_files;
 pub mod pods;
 pub mod queue;
 pub mod registry_logins;

@@ -76,7 +76,14 @@ impl PortBlock {
         let all: Vec<u16> = usual.chain(more).collect();
         let find =
             |shared_lock| all.iter().find_map(|begin| Self::try_claim(*begin, shared_lock).filter(is_free));
-        find(SharedLock::Required).or_else(|| find(SharedLock::Optional)).ok_or(StartError::NoPorts)
+        if let Some(block) = find(SharedLock::Required).or_else(|| find(SharedLock::Optional)) {
+            return Ok(block);
+        }
+        // A claim needs two locks and a socket.
+        match mesita_os::open_files::check_available(3) {
+            Ok(()) => Err(StartError::NoPorts),
+            Err(exhaustion) => Err(StartError::at(&std::env::temp_dir())(std::io::Error::other(exhaustion))),
+        }
     }
 
     /// Claims the block that the file `note` names, because containers of this agent may still use its ports. If

@@ -21,6 +21,7 @@ pub mod keep_alive;
 pub mod listeners;
 pub mod load;
 pub mod notify;
+pub mod open_files;
 pub mod owner;
 pub mod pidfd;
 pub mod port_holder;

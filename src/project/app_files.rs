@@ -17,8 +17,8 @@ use mesita_docker::containerizer::SANDBOX_PATH;
 
 use crate::workload::Workload;
 
-/// Maximum size of an app file, in bytes. A typical app needs a few hundred.
-const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum size of an app file, in bytes.
+const MAX_FILE_BYTES: u64 = mesita_base::limits::APP_FILE.max_u64();
 
 /// Reads the apps and pods of all files, in order. Each file is JSON or YAML, and holds an app, a pod, a list of them, or
 /// a group.

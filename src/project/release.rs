@@ -10,14 +10,17 @@ use std::collections::BTreeMap;
 use futures_util::future::try_join_all;
 use mesita_api::archives::pin_of;
 use mesita_api::kept_container::{ComposeIdentity, compose_labels};
+use mesita_api::marathon::App;
 use mesita_api::projects::{Apply, Goal, Recreate, ServiceDefinition};
 use mesita_api::task_labels::SERVICE;
+use mesita_base::limits;
 use mesita_client::local::folder;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
 use mesita_client::{ClientError, Result};
 use mesita_compose::apps;
 use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
 use mesita_compose::reader::{Loaded, Project};
+use mesita_definitions::default_reservation::{DEFAULT_CPUS, DEFAULT_MEMORY_MIB, RESERVES_CPUS};
 use mesita_docker::engine::{Engine, find_image};
 use mesita_images::for_nodes::ChosenImages;
 use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
@@ -94,7 +97,7 @@ pub(crate) async fn preview_apps(project: &Project, chosen: Option<&ChosenImages
 /// The request for apps that were mapped from the services of `loaded`.
 ///
 /// # Errors
-/// The engine does not describe an image.
+/// The engine does not describe an image, or the project is too large.
 pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &ReleaseOptions) -> Result<Apply> {
     if options.fits_machine {
         let machine = host::detect(&loaded.project.folder);
@@ -104,7 +107,7 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &Releas
     let graph = ServiceGraph::of_project(&loaded.project);
     let definitions = apps.into_iter().map(|app| definition(&engine, loaded, &graph, app, options));
     let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
-    Ok(Apply {
+    let apply = Apply {
         services: try_join_all(definitions).await?,
         remove_all_but: if options.removes_orphans { Some(defined.cloned().collect()) } else { None },
         goal: options.goal,
@@ -113,7 +116,9 @@ pub async fn assemble(loaded: &Loaded, mut apps: Vec<Workload>, options: &Releas
         waits_its_turn: false,
         stop_timeout_seconds: options.stop_timeout_seconds,
         ..Apply::default()
-    })
+    };
+    check_size(&loaded.project.name, &apply)?;
+    Ok(apply)
 }
 
 /// The name of the service that a part of a request belongs to. Each app of a compose project has this label.
@@ -233,21 +238,51 @@ pub(crate) fn resources_of<'a>(
     OwnResources { networks, volumes }
 }
 
-/// Makes the reservations of the apps minimal if they are too large for a machine. Docker Compose starts such a project.
+/// Makes the explicit reservations of the apps minimal if they are too large for a machine. Docker Compose starts such a
+/// project.
 fn fit(apps: &mut [Workload], cpus: f64, memory_mib: f64) {
+    let reserves_cpus = |app: &App| app.cpus != DEFAULT_CPUS || app.labels.contains_key(RESERVES_CPUS);
+    let reserves_memory = |app: &App| app.mem != f64::from(DEFAULT_MEMORY_MIB);
     let mut total_cpus = 0.0;
     let mut total_memory_mib = 0.0;
     for app in apps.iter().filter_map(Workload::as_app) {
-        total_cpus += app.cpus * f64::from(app.instances);
-        total_memory_mib += app.mem * f64::from(app.instances);
+        if reserves_cpus(app) {
+            total_cpus += app.cpus * f64::from(app.instances);
+        }
+        if reserves_memory(app) {
+            total_memory_mib += app.mem * f64::from(app.instances);
+        }
     }
     if total_cpus <= cpus * MAX_MACHINE_SHARE && total_memory_mib <= memory_mib * MAX_MACHINE_SHARE {
         return;
     }
     for app in apps.iter_mut().filter_map(Workload::as_app_mut) {
-        app.cpus = MIN_CPUS;
-        app.mem = MIN_MEMORY_MIB;
+        if reserves_cpus(app) {
+            app.cpus = MIN_CPUS;
+        }
+        if reserves_memory(app) {
+            app.mem = MIN_MEMORY_MIB;
+        }
     }
+}
+
+/// Rejects a request that the cluster would not read, and names its largest service.
+fn check_size(project: &str, apply: &Apply) -> Result<()> {
+    let Err(exceeded) = limits::RELEASE.check(json_bytes(apply)) else { return Ok(()) };
+    let error = ClientError::usage(format!("the project {project} {exceeded}"));
+    Err(match apply.services.iter().max_by_key(json_bytes) {
+        Some(largest) => error.hint(format!(
+            "the largest of its {} services is {}, with {} bytes",
+            apply.services.len(),
+            service_name(largest),
+            json_bytes(largest)
+        )),
+        None => error,
+    })
+}
+
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |json| json.len())
 }
 
 #[cfg(test)]
@@ -263,5 +298,17 @@ mod tests {
         assert_eq!(apps[0].document()["cpus"], 1.0);
         fit(&mut apps, 2.0, 4096.0);
         assert_eq!(apps[0].document()["cpus"], 0.001);
+    }
+
+    #[test]
+    fn default_reservations_neither_count_nor_change() {
+        let app = |cpus: f64, count: u32| {
+            Workload::from(app_of(&json!({ "id": "/a", "cpus": cpus, "mem": 32.0, "instances": count })))
+        };
+        let mut apps = [app(0.05, 700), app(1.0, 1)];
+        fit(&mut apps, 2.0, 1024.0);
+        assert_eq!(apps.each_ref().map(|app| app.document()["cpus"].clone()), [0.05, 1.0]);
+        fit(&mut apps, 1.0, 1024.0);
+        assert_eq!(apps.each_ref().map(|app| app.document()["cpus"].clone()), [0.05, 0.001]);
     }
 }

@@ -26,6 +26,7 @@ use mesita_api::access::{ExecutorCaller, Permissions, is_executor_api, is_open_t
 use mesita_api::http_names::TOKEN_FILE;
 use mesita_api::project_scope::ProjectOwnership;
 use mesita_api::v1::scheduler;
+use mesita_base::exhaustion::Exhaustion;
 use mesita_os::connection_owner::{self, OpenSocket};
 use mesita_os::users;
 use tokio::net::TcpStream;
@@ -134,14 +135,24 @@ pub(super) struct Connection {
     /// Address of the client.
     client: IpAddr,
     /// The client's socket, or why its user may not use the listener. Only for the rules that admit one user.
-    socket: Option<Result<Arc<ClientSocket>, String>>,
+    socket: Option<Result<Arc<ClientSocket>, Denial>>,
+}
+
+/// Why a connection to a user's own cluster is not served.
+#[derive(Clone, Debug, thiserror::Error)]
+enum Denial {
+    #[error("{0}")]
+    Forbidden(String),
+    /// The process could not look up the user of the connection.
+    #[error("the mesita node {0}")]
+    Exhausted(Exhaustion),
 }
 
 impl Connection {
     /// Identifies the client of an accepted connection.
     pub(super) async fn of(stream: &TcpStream, access: &Access) -> Self {
         let (Ok(remote), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else {
-            let socket = Some(Err("the connection has ended".to_owned()));
+            let socket = Some(Err(Denial::Forbidden("the connection has ended".to_owned())));
             return Self { is_local: false, client: IpAddr::V4(Ipv4Addr::UNSPECIFIED), socket };
         };
         let is_local = remote.ip().to_canonical().is_loopback() || remote.ip() == local.ip();
@@ -168,17 +179,20 @@ pub(super) fn address_of(request: &Parts) -> IpAddr {
 }
 
 /// Returns the socket of a client, or why a cluster of the user `own` refuses it.
-fn admitted(socket: std::io::Result<Option<OpenSocket>>, own: u32) -> Result<OpenSocket, String> {
+fn admitted(socket: std::io::Result<Option<OpenSocket>>, own: u32) -> Result<OpenSocket, Denial> {
     let whose = match socket {
         Ok(Some(socket)) if socket.user == own || socket.user == 0 => return Ok(socket),
         Ok(Some(socket)) => format!("this connection to {}", users::name_of(socket.user)),
         Ok(None) => "this connection to no program in the same network namespace".to_owned(),
-        Err(error) => format!("the system cannot find the user of this connection ({error})"),
+        Err(error) => match Exhaustion::of(&error) {
+            Some(exhaustion) => return Err(Denial::Exhausted(exhaustion)),
+            None => format!("the system cannot find the user of this connection ({error})"),
+        },
     };
-    Err(format!(
+    Err(Denial::Forbidden(format!(
         "this cluster belongs to {}, and {whose}: `mesita dev`, `mesita with` and clusters in tests serve only their own user and root. For several users start `mesita node`, which takes tokens",
         users::name_of(own)
-    ))
+    )))
 }
 
 /// Authenticates a request, or refuses it if the sender may not use the listener.
@@ -191,7 +205,13 @@ pub(super) async fn check(State(access): State<Access>, mut request: Request, ne
         Access::OwnCluster(cluster) => match connection.and_then(|connection| connection.socket.clone()) {
             Some(Ok(socket)) => return container_callers::serve(cluster, &socket, request, next).await,
             _ if needs_no_caller(path) => Ok(Caller::nobody()),
-            Some(Err(refusal)) => Err(refuse(path, StatusCode::FORBIDDEN, refusal)),
+            Some(Err(Denial::Forbidden(reason))) => Err(refuse(path, StatusCode::FORBIDDEN, reason)),
+            Some(Err(denial @ Denial::Exhausted(_))) => {
+                let mut response = refuse(path, StatusCode::INTERNAL_SERVER_ERROR, denial.to_string());
+                // The next connection is checked again.
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                Err(response)
+            }
             None => {
                 Err(refuse(path, StatusCode::FORBIDDEN, "the user of this connection is unknown".to_owned()))
             }
@@ -325,7 +345,9 @@ mod tests {
     #[test]
     fn only_the_own_user_and_root_are_admitted() {
         let refusal_of = |user: std::io::Result<Option<u32>>, own| {
-            admitted(user.map(|user| user.map(|user| OpenSocket { user, inode: 1 })), own).err()
+            admitted(user.map(|user| user.map(|user| OpenSocket { user, inode: 1 })), own)
+                .err()
+                .map(|denial| denial.to_string())
         };
         assert_eq!(refusal_of(Ok(Some(1_000)), 1_000), None);
         assert_eq!(refusal_of(Ok(Some(0)), 1_000), None);
@@ -337,6 +359,8 @@ mod tests {
         assert!(refusal_of(Ok(Some(1_000)), 0).is_some(), "root's cluster is not everybody's");
         assert!(refusal_of(Ok(None), 0).expect("refused").contains("network namespace"));
         assert!(refusal_of(Err(std::io::Error::other("no table")), 0).expect("refused").contains("no table"));
+        let exhausted = refusal_of(Err(std::io::Error::from_raw_os_error(24)), 0).expect("refused");
+        assert!(exhausted.contains("file descriptors") && !exhausted.contains("belongs to"), "{exhausted}");
     }
 
     #[test]

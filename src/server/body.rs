@@ -14,9 +14,12 @@ use axum::http::{Response, StatusCode, header};
 use axum::middleware::Next;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use mesita_api::access::is_below;
 use mesita_api::negotiate::has_records;
 use mesita_api::pieces::Pieces;
+use mesita_api::projects;
 use mesita_base::connections::Waiting;
+use mesita_base::limits::{self, Limit};
 use tokio::runtime::Handle;
 use tokio::task::coop::poll_proceed;
 use tokio::time::{Sleep, sleep};
@@ -263,12 +266,17 @@ impl HttpBody for AnswerBody {
     }
 }
 
+/// The limit for the body of a request to a path.
+pub(super) fn limit_of(path: &str) -> Limit {
+    if is_below(path, projects::PATH) { limits::RELEASE } else { limits::REQUEST_BODY }
+}
+
 /// Reads a whole body. The error has the status and the text of the refusal.
-pub(super) async fn whole_body(body: Body) -> Result<Bytes, (StatusCode, String)> {
-    match Limited::new(body, MAX_BODY_BYTES).collect().await {
+pub(super) async fn whole_body(body: Body, limit: Limit) -> Result<Bytes, (StatusCode, String)> {
+    match Limited::new(body, limit.max).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {
-            let problem = format!("the body is longer than {MAX_BODY_BYTES} bytes; send less at once");
+            let problem = format!("the body is longer than {} bytes; {}", limit.max, limit.remedy);
             Err((StatusCode::PAYLOAD_TOO_LARGE, problem))
         }
         Err(error) => {
@@ -287,7 +295,7 @@ pub(super) async fn whole_body(body: Body) -> Result<Bytes, (StatusCode, String)
 
 /// Reads a whole body. The error is a response in plain text.
 pub(super) async fn read_body(body: Body) -> Result<Bytes, Refusal> {
-    whole_body(body).await.map_err(|(status, problem)| Refusal::new(status, problem))
+    whole_body(body, limits::REQUEST_BODY).await.map_err(|(status, problem)| Refusal::new(status, problem))
 }
 
 #[cfg(test)]

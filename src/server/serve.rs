@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use mesita_api::access::is_mesos_api;
 use mesita_api::interfaces::ByteStream;
 use mesita_base::connections::{ConnectionLimits, Connections, Place};
+use mesita_base::exhaustion::Exhaustion;
 use mesita_base::spawn::Shutdown;
 use mesita_os::host;
 use tokio::net::{TcpListener, TcpStream};
@@ -27,12 +28,13 @@ use super::access::{self, Access, Connection};
 use super::body::{AnswerBody, BodyTimeLimit, RequestBody};
 use super::client_stream::{Answering, ClientStream, Requests};
 use super::error::text;
+use super::spare_descriptor::SpareDescriptor;
 use super::tls_api::TlsAcceptor;
 use super::write_turns::WriteTurns;
 use super::{guard, path};
 
 /// Largest body of a request.
-pub(super) const MAX_BODY_BYTES: usize = 4 * 1024 * 1024;
+pub(super) const MAX_BODY_BYTES: usize = mesita_base::limits::REQUEST_BODY.max;
 
 /// Limits of a listener.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +124,7 @@ pub(super) async fn accept(
     let turns = WriteTurns::new(host::spare_processors());
     // The end of this function drops the sender, which tells the connections.
     let (_sender, listener_end) = watch::channel(());
+    let mut spare = SpareDescriptor::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -132,6 +135,9 @@ pub(super) async fn accept(
             // The client gave up, or the process has no free file descriptor. Later connections may succeed.
             Err(error) => {
                 tracing::warn!(%error, "a connection was not accepted");
+                if let Some(exhaustion) = Exhaustion::of(&error).filter(|_| tls.is_none()) {
+                    spare.reject_next(&listener, exhaustion).await;
+                }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }

@@ -43,7 +43,7 @@ async fn start(limits: Limits, router: Router) -> (BackgroundJobs, SocketAddr) {
     let address = listener.local_addr().expect("bound");
     let (jobs, _) = BackgroundJobs::new();
     let length = any(|request: Request| async {
-        match whole_body(request.into_body()).await {
+        match whole_body(request.into_body(), mesita_base::limits::REQUEST_BODY).await {
             Ok(body) => (StatusCode::OK, format!("{} bytes", body.len())),
             Err(refusal) => refusal,
         }
@@ -160,7 +160,9 @@ async fn a_body_of_records_may_trickle_where_that_is_allowed() {
     let router = Router::new().route(
         "/stream",
         any(|request: Request| async {
-            whole_body(request.into_body()).await.map(|body| format!("{} bytes", body.len()))
+            whole_body(request.into_body(), mesita_base::limits::REQUEST_BODY)
+                .await
+                .map(|body| format!("{} bytes", body.len()))
         })
         .layer(from_fn(allow_streams)),
     );

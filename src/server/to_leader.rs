@@ -17,7 +17,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::access::{Caller, FORWARDED_FOR, address_of};
-use super::body::whole_body;
+use super::body::{limit_of, whole_body};
 use super::error::text;
 use super::guard::refuse;
 
@@ -81,7 +81,7 @@ async fn forward(State(leader): State<Arc<dyn ToLeader>>, request: Request, next
     }
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let body = match whole_body(body).await {
+    let body = match whole_body(body, limit_of(parts.uri.path())).await {
         Ok(body) => body,
         Err((status, problem)) => return refuse(&path, status, problem),
     };

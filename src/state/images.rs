@@ -15,8 +15,8 @@ pub use wire::Image as StoredImage;
 
 use super::replicated::{AppEntry, State};
 
-/// Number of images that the registry names. Every master has all names in memory, and each snapshot contains them.
-pub const MAX_IMAGES: usize = 1_000;
+/// Number of images that the registry names.
+pub const MAX_IMAGES: usize = mesita_base::limits::STORED_IMAGES.max;
 /// Number of versions of an app whose images and files stay, the newest first. The registry keeps more versions, but an
 /// image can take gigabytes on the disk of each master.
 const KEPT_VERSIONS: usize = 5;

@@ -31,4 +31,4 @@ pub use replicated::{
 pub use reservations::{
     LocalVolume, LocalVolumes, Reservation, ReservationChange, Reservations, new_local_volumes,
 };
-pub use secrets::{MAX_SECRETS, SealedSecret, SecretChange, Secrets};
+pub use secrets::{SealedSecret, SecretChange, Secrets};

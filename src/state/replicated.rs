@@ -22,6 +22,10 @@ use crate::DecodeError;
 
 /// Number of earlier versions to keep for each app.
 const MAX_VERSIONS: usize = 50;
+/// Number of earlier versions that an app keeps regardless of their size.
+const MIN_VERSIONS: usize = 10;
+/// Bytes of the earlier versions of an app above which the oldest are dropped. Each snapshot contains all of them.
+const MAX_HISTORY_BYTES: usize = 512 << 10;
 
 /// The kind of the action for an app that no deployment has started yet. While such an app waits for its step, it has
 /// no earlier version that could run.
@@ -499,6 +503,22 @@ impl State {
         entry.earlier.push(old);
         if entry.earlier.len() > MAX_VERSIONS {
             entry.earlier.remove(0);
+        }
+    }
+
+    /// Drops the oldest versions of an app whose history is large. All masters must do this at the same commands.
+    pub fn trim_history(&mut self, id: &str) {
+        let Some(entry) = self.apps.get(id) else { return };
+        let mut bytes = 0;
+        let fitting = entry.earlier.iter().rev().take_while(|version| {
+            bytes += version.definition.len();
+            bytes <= MAX_HISTORY_BYTES
+        });
+        let surplus = entry.earlier.len().saturating_sub(fitting.count().max(MIN_VERSIONS));
+        if surplus > 0
+            && let Some(entry) = self.apps.get_mut(id)
+        {
+            Arc::make_mut(entry).earlier.drain(..surplus);
         }
     }
 

@@ -8,9 +8,6 @@ use std::sync::Arc;
 use mesita_api::service as wire;
 pub use wire::Secret as SealedSecret;
 
-/// Number of secrets that the registry keeps. Every master has all of them in memory, and each snapshot contains them.
-pub const MAX_SECRETS: usize = 1_000;
-
 /// The secrets of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Secrets {

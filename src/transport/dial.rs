@@ -17,7 +17,7 @@ use tonic::body::Body;
 
 use super::credentials::{CALLS, Credentials, client_config};
 use super::error::CallError;
-use super::limits::{CONNECT_TIMEOUT, KEEP_ALIVE_INTERVAL, MAX_STREAMS, STREAM_WINDOW};
+use super::limits::{CONNECT_TIMEOUT, KEEP_ALIVE_INTERVAL};
 use super::proto::wire_client::WireClient;
 use super::read_ahead::ReadAhead;
 use super::verify::MasterVerifier;
@@ -95,7 +95,8 @@ async fn connect(
         .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(window_bytes)
-        .initial_connection_window_size(STREAM_WINDOW * MAX_STREAMS)
+        .initial_connection_window_size(mesita_base::http2::TRUSTED_CONNECTION_WINDOW_BYTES)
+        .max_local_error_reset_streams(None)
         .handshake(TokioIo::new(tls))
         .await
         .map_err(|error| broken(error.to_string()))?;

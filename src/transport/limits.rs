@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Maximum size of a consensus message. Consensus packs about 1 MiB of log entries into one message, but a single
-/// entry may be larger.
-pub const MESSAGE_BYTES: usize = 8 << 20;
+/// Maximum size of a consensus message. Consensus packs about 1 MiB of log entries into one message, but the entry of a
+/// release has the definitions of its project twice.
+pub const MESSAGE_BYTES: usize = 2 * mesita_base::limits::RELEASE.max + (8 << 20);
 /// Maximum size of a snapshot. Sender and receiver hold it in memory.
 pub const SNAPSHOT_BYTES: usize = 512 << 20;
 /// Size of a snapshot chunk. It is small, so that heartbeats between the chunks are not delayed.
@@ -12,7 +12,7 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of a message between agent and master. A re-registration contains all tasks of the agent.
 pub const AGENT_MESSAGE_BYTES: usize = 64 << 20;
 /// Maximum size of a forwarded request, and of a chunk of its response.
-pub const FORWARD_BYTES: usize = 16 << 20;
+pub const FORWARD_BYTES: usize = mesita_base::limits::RELEASE.max;
 /// Maximum size of a message with changes of the directory. It has a few hundred changes, and each of them describes a
 /// task with its ports.
 pub const DIRECTORY_BYTES: usize = 64 << 20;
@@ -26,7 +26,7 @@ pub(super) const ENVELOPE_BYTES: usize = 64 << 10;
 /// Maximum number of consensus messages in the queue for a peer. A leader never has more in flight.
 pub const QUEUE_MESSAGES: usize = 4_096;
 /// Maximum size of all consensus messages in the queue for a peer.
-pub const QUEUE_BYTES: usize = 64 << 20;
+pub const QUEUE_BYTES: usize = 2 * MESSAGE_BYTES;
 /// Maximum number of network events in the queue to consensus. While it is full, connections are not read.
 pub const MAX_QUEUED_EVENTS: usize = 1_024;
 /// Maximum number of queued messages of an agent's stream, in each direction.

@@ -19,6 +19,7 @@ use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::OwnTasks;
 use mesita_api::interfaces::volumes::OwnWorker;
 use mesita_base::connections::{ConnectionLimits, Connections, Place};
+use mesita_base::http2::TRUSTED_CONNECTION_WINDOW_BYTES;
 use mesita_os::host;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -247,11 +248,15 @@ impl PeerServer {
                 WireServer::from_arc(service.clone()).max_decoding_message_size(limit(request.uri().path()));
             async move { tower_service::Service::call(&mut service, request).await }
         });
+        // A caller without a certificate keeps the default window, and with it the protection against floods.
+        let window_bytes = caller.name.is_some().then_some(TRUSTED_CONNECTION_WINDOW_BYTES);
         let served = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
             .max_concurrent_streams(MAX_STREAMS)
+            .initial_connection_window_size(window_bytes)
+            .max_pending_accept_reset_streams(MAX_STREAMS as usize)
             .serve_connection(TokioIo::new(tls), respond);
         let silence = async {
             tokio::time::sleep(FIRST_CALL_TIMEOUT).await;

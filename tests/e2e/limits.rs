@@ -93,6 +93,14 @@ fn the_output_of_a_task_is_bounded_and_every_line_is_whole() {
     assert!(!sandbox.join("stdout.3").exists());
     let numbers: Vec<u32> = kept.concat().lines().map(|line| line.parse().expect("a number")).collect();
     assert!(numbers.len() > 300_000 && numbers.windows(2).all(|pair| pair[0] + 1 == pair[1]));
+    let mentions_rotation = |options: &[&str]| {
+        let logs = dev.cli(&[&["logs", "loud"], options].concat());
+        assert!(logs.stdout.windows(8).any(|text| text == b"1000000\n"));
+        String::from_utf8_lossy(&logs.stderr).matches("log rotation has dropped the oldest lines").count()
+    };
+    assert_eq!(mentions_rotation(&[]), 1);
+    assert_eq!(mentions_rotation(&["--tail", "900000"]), 1);
+    assert_eq!(mentions_rotation(&["--tail", "10"]), 0);
 }
 
 #[test]

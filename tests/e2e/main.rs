@@ -73,6 +73,7 @@ mod kills;
 mod kubernetes;
 mod languages;
 mod laptop;
+mod large_projects;
 mod launcher;
 mod limits;
 mod link_faults;

@@ -13,6 +13,7 @@ use std::time::SystemTime;
 
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
+use mesita_messages::output_files::dropped_marker;
 use mesita_os::files::write_private;
 use mesita_os::users::Account;
 use nix::fcntl::OFlag;
@@ -205,6 +206,10 @@ impl OutputFile {
         if let Err(error) = self.file.set_modified(SystemTime::UNIX_EPOCH + now) {
             tracing::debug!(%error, path = %self.path.display(), "cannot set the time of an output file");
         }
+        let older_files = self.rotation.older_files;
+        if older_files > 0 && fs::symlink_metadata(numbered(older_files)).is_ok() {
+            self.mark_dropped();
+        }
         let mut moved = Ok(());
         for number in (1..=self.rotation.older_files).rev() {
             let from = if number == 1 { self.path.clone() } else { numbered(number - 1) };
@@ -218,12 +223,22 @@ impl OutputFile {
             (self.file, self.length) = open(&self.path, self.account, true)?;
         } else {
             // No older files are kept, or something that the task created prevents the renaming.
+            self.mark_dropped();
             output_times::remove(&self.path);
             self.file.set_len(0)?;
             self.length = 0;
         }
         self.is_at_line = true;
         Ok(())
+    }
+
+    /// Tells readers that the beginning of the output is about to be deleted.
+    fn mark_dropped(&self) {
+        let marker = dropped_marker(&self.path.to_string_lossy());
+        // The newest output matters more than the marker.
+        if let Err(error) = open(Path::new(&marker), None, false) {
+            tracing::warn!(%error, marker, "cannot record that output was dropped");
+        }
     }
 }
 
@@ -294,6 +309,20 @@ mod tests {
         let mut output = OutputFile::open(folder.path(), "stdout", None, rotation).expect("opened");
         output.write(b"more\n").expect("written");
         assert!(read(folder.path(), "stdout").ends_with("more\n"));
+    }
+
+    #[test]
+    fn the_marker_appears_when_the_first_line_is_deleted() {
+        for older_files in [0, 2] {
+            let folder = tempfile::tempdir().expect("a directory");
+            let rotation = Rotation { max_bytes: 10, older_files };
+            let mut output = OutputFile::open(folder.path(), "stdout", None, rotation).expect("made");
+            for lines in 1..=4 {
+                output.write(b"line 0123\n").expect("written");
+                let has_marker = folder.path().join(".stdout.dropped").exists();
+                assert_eq!(has_marker, lines > older_files + 1, "{lines} lines in {older_files} older files");
+            }
+        }
     }
 
     #[test]

@@ -143,6 +143,7 @@ async fn command_probe(spec: &LaunchSpec, command: &CommandInfo) -> Result<Probe
         .envs(spec.environment.iter().map(|(name, value)| (name, value)))
         .current_dir(sandbox.path());
     process.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    mesita_os::open_files::restore_in(process.as_std_mut());
     process.process_group(0).kill_on_drop(true);
     if let Some(account) = account.filter(|account| *account != users::own()) {
         process.uid(account.uid).gid(account.gid);

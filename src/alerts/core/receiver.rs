@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const RECEIVERS: &str = "mesita.alerts/receivers/";
 /// The prefix of the secrets that hold records; the receiver's id follows.
 pub(crate) const RECORDS: &str = "mesita.alerts/records/";
-/// Maximum number of receivers, and so of open requests. The leader ignores further ones.
-pub const MAX_RECEIVERS: usize = 10;
+/// Maximum number of receivers, and so of open requests.
+pub const MAX_RECEIVERS: usize = mesita_base::limits::ALERT_RECEIVERS.max;
 
 /// A URL that gets alerts or heartbeats. It has no `Debug`, because the URL is a secret.
 #[derive(Clone, Serialize, Deserialize)]

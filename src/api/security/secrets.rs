@@ -13,9 +13,8 @@ use crate::v1::secret::Type;
 /// Path of the secrets API of DC/OS. The name of a secret follows it.
 pub const SECRETS_PATH: &str = "/secrets/v1/secret/default";
 
-/// Largest value of a secret in bytes. Every master keeps all secrets in memory, and Linux takes no variable above
-/// 128 KiB.
-pub const MAX_SECRET_BYTES: usize = 64 * 1024;
+/// Largest value of a secret in bytes.
+pub const MAX_SECRET_BYTES: usize = mesita_base::limits::SECRET.max;
 
 /// The value of a secret. `Debug` does not print it.
 #[derive(Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

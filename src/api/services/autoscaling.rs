@@ -9,7 +9,7 @@ pub const DEFAULT_UP_COOLDOWN_MS: u64 = 30_000;
 /// Time for which the load must have been low before the number falls, in milliseconds, unless the policy names one.
 pub const DEFAULT_DOWN_COOLDOWN_MS: u64 = 300_000;
 /// The highest `max`.
-pub const MAX_AUTOSCALED_INSTANCES: u32 = 10_000;
+pub const MAX_AUTOSCALED_INSTANCES: u32 = mesita_base::limits::AUTOSCALED_INSTANCES.max_u32();
 
 /// The limits and targets of a service. With both targets, the one that needs more instances counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

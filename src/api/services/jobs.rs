@@ -21,8 +21,8 @@ pub const SCHEDULE: &str = "mesita/schedule";
 /// Label of the app of an [`Attempt`]: the id of its job.
 pub const JOB: &str = "mesita/job";
 
-/// Most retries of one run. The record of a run keeps all its attempts.
-pub const MAX_RETRIES: u32 = 10;
+/// Most retries of one run.
+pub const MAX_RETRIES: u32 = mesita_base::limits::JOB_RETRIES.max_u32();
 
 /// Pause before a retry, unless the schedule names one.
 pub const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(10);

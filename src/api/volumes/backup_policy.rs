@@ -26,8 +26,8 @@ pub const DEFAULT_S3_REGION: &str = "us-east-1";
 pub const DEFAULT_S3_SECRET: &str = "backup/s3";
 /// Number of backups that a schedule keeps, unless a user names another.
 pub const DEFAULT_KEEP: usize = 7;
-/// Most schedules of one volume. Their backups take turns.
-pub const MAX_SCHEDULES: usize = 10;
+/// Most schedules of one volume.
+pub const MAX_SCHEDULES: usize = mesita_base::limits::BACKUP_SCHEDULES.max;
 
 /// One schedule of backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

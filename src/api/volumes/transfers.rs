@@ -22,8 +22,8 @@ pub const SCHEDULES_PATH: &str = "/mesita/v1/backup-schedules";
 /// The path through which clients upload and download the files of backups. Its query is a [`FileAccess`].
 pub const BACKUP_FILES_PATH: &str = "/mesita/v1/backup-files";
 
-/// Most backups of one volume. Every master has their records in memory.
-pub const MAX_BACKUPS: usize = 200;
+/// Most backups of one volume.
+pub const MAX_BACKUPS: usize = mesita_base::limits::BACKUPS.max;
 
 /// A request about operations that the cluster carries through in many steps.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -164,6 +164,7 @@ fn complete_environment(flags: &ComposeFlags) -> Result<()> {
     }
     let (mut again, mut words) = (std::process::Command::new(own_program()?), std::env::args_os());
     again.arg0(words.next().unwrap_or_default()).args(words);
+    mesita_os::open_files::restore_in(&mut again);
     for (name, value) in changes {
         match value {
             Some(value) => again.env(name, value),

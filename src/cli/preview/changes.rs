@@ -199,7 +199,7 @@ pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
     if new.asks_for_overlap() || new.is_stateless_web_service() {
         return Some("on a node, the new instance starts first, unless a warning says why not".to_owned());
     }
-    let taken = new.fixed_ports().find(|port| old.fixed_ports().any(|other| port.collides(&other)));
+    let taken = mesita_definitions::colliding_ports(new.fixed_ports(), old.fixed_ports()).next();
     Some(match taken {
         Some(port) => {
             format!("in place, unless another machine has room: both use port {} of the host", port.number)

@@ -314,15 +314,18 @@ fn read_own_token(base: &str, file: &Path) -> Result<String, String> {
     let owner = std::fs::metadata(file).map_err(unreadable)?.uid();
     let address = base.trim_start_matches("http://").split('/').next().unwrap_or_default();
     let addresses = address.to_socket_addrs().map_err(|error| format!("{address}: {error}"))?;
-    let is_owners = |address: SocketAddr| {
+    let mut is_owners = false;
+    for address in addresses {
         let anywhere = match address.ip() {
             IpAddr::V4(_) => IpAddr::from(Ipv4Addr::UNSPECIFIED),
             IpAddr::V6(_) => IpAddr::from(Ipv6Addr::UNSPECIFIED),
         };
         let listener = connection_owner::owner_of(address, SocketAddr::new(anywhere, 0));
-        matches!(listener, Ok(Some(listener)) if listener == owner || listener == 0)
-    };
-    if !addresses.into_iter().any(is_owners) {
+        let listener =
+            listener.map_err(|error| format!("cannot find out who listens at {address}: {error}"))?;
+        is_owners |= listener.is_some_and(|listener| listener == owner || listener == 0);
+    }
+    if !is_owners {
         return Err(format!(
             "{address} requires a token. The admin token in {} was not sent, because the program at that address may belong to another user: {give}",
             file.display()

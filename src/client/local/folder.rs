@@ -16,8 +16,8 @@ use super::project::Project;
 use super::record::{EngineChoice, ProjectRecord, started_in_folder};
 use crate::{ClientError, Result};
 
-/// Maximum size of a compose file, in bytes. A long one has a few thousand lines.
-const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+/// Maximum size of a compose file, in bytes.
+const MAX_FILE_BYTES: u64 = mesita_base::limits::INPUT_FILE.max_u64();
 
 /// The choice of the command line. Like the current directory and the environment, it holds for the whole process.
 static CHOICE: OnceLock<ProjectChoice> = OnceLock::new();

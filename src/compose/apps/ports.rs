@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use mesita_api::docker::{Parameter, PublishedPort};
 use mesita_api::marathon::PortMapping;
 use mesita_api::task_labels::HOST_IP;
+use mesita_base::limits;
 
 use super::draft::Draft;
 use super::names::segment;
@@ -19,6 +20,7 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
     let service = draft.service;
     let mut mappings = Vec::new();
     let mut names = BTreeSet::new();
+    let ranges = oversized_ranges(&service.networking.ports);
     for port in &service.networking.ports {
         let place = draft.entry("ports", &port.position);
         let ignored_because = match connection {
@@ -33,7 +35,7 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
             continue;
         }
         let has_choice = matches!(port.host_port, HostPort::OneOf(..)) && service.replicas > 1;
-        if port.protocol == Protocol::Sctp || has_choice {
+        if port.protocol == Protocol::Sctp || has_choice || ranges.contains(&key_of(port)) {
             publish(draft, port);
             continue;
         }
@@ -59,6 +61,24 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
     mappings
 }
 
+/// Identifies a port among those of its service.
+type PortKey = (Option<IpAddr>, HostPort, u16, Protocol);
+
+fn key_of(port: &Port) -> PortKey {
+    (port.host_ip, port.host_port, port.container_port, port.protocol)
+}
+
+/// The ports in ranges with fixed host ports, if the service has too many ports for port mappings. The engine publishes
+/// them only on the node that runs the container.
+fn oversized_ranges(ports: &[Port]) -> BTreeSet<PortKey> {
+    if ports.len() <= limits::PORT_MAPPINGS.max {
+        return BTreeSet::new();
+    }
+    let entries = ports.chunk_by(|one, next| one.position == next.position);
+    let in_ranges = entries.filter(|entry| entry.len() > 1).flatten();
+    in_ranges.filter(|port| matches!(port.host_port, HostPort::Fixed(_))).map(key_of).collect()
+}
+
 /// The fixed ports of a replica, which belong to its whole service.
 pub(super) fn of_all_replicas(draft: &mut Draft<'_>) -> Vec<(Option<IpAddr>, u16, u16)> {
     let mut ports = Vec::new();
@@ -78,7 +98,7 @@ pub(super) fn of_all_replicas(draft: &mut Draft<'_>) -> Vec<(Option<IpAddr>, u16
     ports
 }
 
-/// Publishes what Marathon's port mappings do not have: a port of SCTP, or one of a range for each container.
+/// Publishes what Marathon's port mappings cannot express: an SCTP port, a choice among host ports, or a large range.
 fn publish(draft: &mut Draft<'_>, port: &Port) {
     let place = draft.entry("ports", &port.position);
     let published = |host: u16| PublishedPort {

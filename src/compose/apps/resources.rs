@@ -4,17 +4,14 @@
 //! that is free.
 
 use mesita_api::docker::{Device, Gpus, Parameter, is_cdi_name};
+use mesita_definitions::default_reservation::{DEFAULT_CPUS, DEFAULT_MEMORY_MIB, RESERVES_CPUS};
 
 use super::draft::{Draft, pairs};
 use crate::reader::model::{self, DeviceCount, DeviceRequest, Ulimit};
 use crate::reader::not_honoured::OTHER_DEVICES;
 
-/// Processors that are set aside for a container, if the file does not say it.
-const DEFAULT_CPUS: f64 = 0.05;
 /// The smallest amount of processors that an app can ask for, and that a container can be limited to.
 const MIN_CPUS: f64 = 0.001;
-/// Memory that is set aside for a container, if the file does not say it, in bytes.
-const DEFAULT_MEMORY_BYTES: u64 = 32 << 20;
 
 /// What is set aside for each container.
 pub(super) struct Reservation {
@@ -55,12 +52,17 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Reservation {
     for request in &resources.device_requests {
         add_gpus(draft, request);
     }
+    if resources.cpus_reservation == Some(DEFAULT_CPUS) {
+        draft.labels.insert(RESERVES_CPUS.to_owned(), "true".to_owned());
+    }
     Reservation {
         cpus: resources
             .cpus_reservation
             .filter(|cpus| *cpus > 0.0)
             .map_or(DEFAULT_CPUS, |cpus| cpus.max(MIN_CPUS)),
-        memory_mib: resources.memory_reservation_bytes.unwrap_or(DEFAULT_MEMORY_BYTES).div_ceil(1 << 20),
+        memory_mib: resources
+            .memory_reservation_bytes
+            .map_or_else(|| DEFAULT_MEMORY_MIB.into(), |bytes| bytes.div_ceil(1 << 20)),
     }
 }
 

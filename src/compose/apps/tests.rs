@@ -178,6 +178,36 @@ fn the_framework_understands_restart_policies_and_dependencies() {
 }
 
 #[test]
+fn only_an_explicit_reservation_of_the_default_amount_gets_a_label() {
+    let label = mesita_definitions::default_reservation::RESERVES_CPUS;
+    let reserving = |cpus: &str| web(&format!("deploy: {{resources: {{reservations: {{cpus: '{cpus}'}}}}}}"));
+    let has_label = [web(""), reserving("0.05"), reserving("0.5")].map(|app| app.labels.contains_key(label));
+    assert_eq!(has_label, [false, true, false]);
+}
+
+#[test]
+fn ranges_become_flags_only_if_a_service_has_too_many_ports_for_mappings() {
+    let small = web("ports: ['80:80', '10000-10998:10000-10998/udp']");
+    assert_eq!((small.mappings().len(), flag(&small, "publish").len()), (1_000, 0));
+    let large = web("ports: ['80:80', '9000-9001', '10000-20000:20000-30000/udp']");
+    let mapped: Vec<u32> = large.mappings().iter().map(|mapping| mapping.container_port).collect();
+    assert_eq!(mapped, [80, 9_000, 9_001]);
+    let published = flag(&large, "publish");
+    assert_eq!((published.len(), published[10_000]), (10_001, "20000:30000/udp"));
+}
+
+#[test]
+fn too_many_ports_are_rejected_with_the_remedy() {
+    for (ports, remedy) in
+        [("10000-20000", "with fixed host ports"), ("1-50000:1-50000", "network_mode: host")]
+    {
+        let problem =
+            mapped(&format!("services: {{web: {{image: x, ports: ['{ports}']}}}}")).map(drop).unwrap_err();
+        assert!(problem.contains("services.web") && problem.contains(remedy), "{problem}");
+    }
+}
+
+#[test]
 fn services_without_limits_ask_for_little_and_get_all() {
     let free = web("");
     assert_eq!((free.cpus, free.mem), (0.05, 32.0));

@@ -19,9 +19,8 @@ use super::texts::Texts;
 use super::variables::Variables;
 use super::yaml;
 
-/// Maximum number of files that include each other, and of services that extend each other, in one chain. It bounds
-/// the stack.
-const MAX_CHAIN: usize = 50;
+/// Maximum number of files that include each other, and of services that extend each other, in one chain.
+const MAX_CHAIN: usize = mesita_base::limits::INCLUDE_CHAIN.max;
 
 /// What a file counts besides its text, in bytes. It bounds the number of files.
 const FILE_BYTES: usize = 16 << 10;

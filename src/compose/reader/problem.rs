@@ -19,9 +19,8 @@ pub enum FileError {
     Unreadable(String),
 }
 
-/// Memory that the documents of one project may take, in bytes, with everything that aliases, `extends`, `include`,
-/// variables and port ranges copy. Real projects need less than one megabyte.
-const MAX_MEMORY_BYTES: usize = 64 << 20;
+/// Memory that the documents of one project may take, in bytes, with everything that aliases, `extends`, `include`, variables and port ranges copy.
+const MAX_MEMORY_BYTES: usize = mesita_base::limits::EXPANDED_PROJECT.max;
 
 /// Maximum number of problems, and of warnings, that are kept. Further ones are dropped.
 const MAX_PROBLEMS: usize = 1_000;

@@ -11,8 +11,8 @@ use super::node::Node;
 use super::problem::{Definition, Diagnostics, ProblemKind, WarningKind};
 use super::templates::{TemplateError, TemplateValues};
 
-/// Most replicas with an identity. Each needs an address on each machine, in a network that may have only 250.
-pub(super) const MAX_REPLICAS: u32 = 50;
+/// Most replicas with an identity.
+pub(super) const MAX_REPLICAS: u32 = mesita_base::limits::TEMPLATE_REPLICAS.max_u32();
 
 /// The name that a service has in the files, for a name that may be that of a replica.
 pub(super) fn declared_name(document: &Node, typed: &str) -> String {

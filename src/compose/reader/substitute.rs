@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Maximum length of a value after its variables were replaced, in bytes. Linux accepts 128 KiB for one variable.
-const MAX_VALUE_BYTES: usize = 1 << 20;
+/// Maximum length of a value after its variables were replaced, in bytes.
+const MAX_VALUE_BYTES: usize = mesita_base::limits::INTERPOLATED_VALUE.max;
 
 /// Maximum number of substitutions inside each other.
 const MAX_DEPTH: usize = 30;

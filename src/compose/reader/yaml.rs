@@ -14,12 +14,11 @@ use super::node::{Content, Entry, Location, MergeTag, Node, Scalar, ScalarKind, 
 use super::problem::{Diagnostics, ProblemKind};
 use super::spacing::{self, MovedLines};
 
-/// Maximum length of a file, in bytes. A large compose file has a few thousand.
-const MAX_FILE_BYTES: usize = 4 << 20;
+/// Maximum length of a file, in bytes.
+const MAX_FILE_BYTES: usize = mesita_base::limits::COMPOSE_FILE.max;
 
-/// Maximum number of lists and mappings inside each other. Functions that walk through a document call themselves for
-/// each level, so this bounds the stack. A compose file needs ten.
-const MAX_DEPTH: usize = 100;
+/// Maximum number of lists and mappings inside each other.
+const MAX_DEPTH: usize = mesita_base::limits::YAML_DEPTH.max;
 
 /// Parses the documents of a file. None if the file is not YAML; `diagnostics` then has the reason.
 pub(super) fn parse(text: &str, source: &Arc<Source>, diagnostics: &Diagnostics) -> Option<Vec<Node>> {

@@ -16,7 +16,10 @@ use crate::{ClusterView, KnownAgent, PlacementView};
 /// The use of one resource, in thousandths of its unit.
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
+    /// Includes the default reservations of compose services.
     used: i64,
+    /// The part of `used` that instances need.
+    reserved: i64,
     total: i64,
 }
 
@@ -32,8 +35,9 @@ pub(crate) struct Load {
 pub(crate) type Loads = BTreeMap<String, Load>;
 
 impl Usage {
-    fn add(&mut self, amount: i64, count: i64) {
-        self.used = self.used.saturating_add(amount.saturating_mul(count));
+    fn add(&mut self, app: &AppSpec, name: &str, count: i64) {
+        self.used = self.used.saturating_add(app.counted_milli(name).saturating_mul(count));
+        self.reserved = self.reserved.saturating_add(app.resources.milli(name).saturating_mul(count));
     }
 
     fn millionths(self) -> i64 {
@@ -44,8 +48,8 @@ impl Usage {
 impl Load {
     /// The load with so many more instances of an app.
     pub(crate) fn with(mut self, app: &AppSpec, count: i64) -> Self {
-        self.cpus.add(app.resources.milli("cpus"), count);
-        self.memory.add(app.resources.milli("mem"), count);
+        self.cpus.add(app, "cpus", count);
+        self.memory.add(app, "mem", count);
         self.instances += count;
         self
     }
@@ -66,9 +70,9 @@ impl Load {
 
     /// The resource of which the machine has too little.
     pub(crate) fn lacks(self) -> Option<&'static str> {
-        if self.cpus.used > self.cpus.total {
+        if self.cpus.reserved > self.cpus.total {
             Some("CPUs")
-        } else if self.memory.used > self.memory.total {
+        } else if self.memory.reserved > self.memory.total {
             Some("memory")
         } else {
             None
@@ -135,7 +139,7 @@ pub(crate) fn machine_loads(view: &dyn ClusterView) -> Loads {
     let empty = |agent: &KnownAgent| {
         // An agent whose resources cannot be read has room for nothing, which `room_refusal` then reports.
         let resources = Resources::from_wire(&agent.info.resources).unwrap_or_default();
-        let unused = |name| Usage { used: 0, total: resources.milli(name) };
+        let unused = |name| Usage { total: resources.milli(name), ..Usage::default() };
         Load { cpus: unused("cpus"), memory: unused("mem"), instances: 0 }
     };
     let mut loads: Loads = view.nodes().iter().map(|(id, agent)| (id.clone(), empty(agent))).collect();

@@ -44,7 +44,7 @@ enum WaitCause {
 /// A port that the instances of both definitions bind. The proxy, and no instance, binds the ports of replicas.
 #[must_use]
 pub fn contested_port(old: &AppSpec, new: &AppSpec) -> Option<u32> {
-    let port = new.fixed_ports().find(|port| old.fixed_ports().any(|used| used.collides(port)))?;
+    let port = mesita_definitions::colliding_ports(new.fixed_ports(), old.fixed_ports()).next()?;
     Some(port.number)
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ServiceAction;
-use mesita_definitions::{AppSpec, DependencyCondition, UsedPort};
+use mesita_definitions::{AppSpec, DependencyCondition, UsedPort, colliding_ports};
 
 use super::containers::{described, is_create_only, is_one_off, name_of, project_of, service_id};
 use super::planning::ReleaseDraft;
@@ -21,8 +21,7 @@ fn published_ports(app: &AppSpec) -> impl Iterator<Item = UsedPort> {
 
 /// The numbers of the ports that two definitions both publish.
 pub(super) fn common_ports(one: &AppSpec, other: &AppSpec) -> BTreeSet<u32> {
-    let common = published_ports(one).filter(|port| published_ports(other).any(|used| used.collides(port)));
-    common.map(|port| port.number).collect()
+    colliding_ports(published_ports(one), published_ports(other)).map(|port| port.number).collect()
 }
 
 /// Whether every machine opens a port for an app.

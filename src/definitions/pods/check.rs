@@ -13,12 +13,10 @@ use super::isolation::{check_container_isolation, check_pod_isolation};
 use crate::check::check_executor_resources;
 use crate::persistent::{check_disk, check_reserved, has_long_id, is_reserved};
 use crate::secrets::undeclared;
-use crate::sizes::DEFINITION_BYTES;
 use crate::{AppSpec, check, ids};
 
-/// Most entries of `containers`, `volumes` and `volumeMounts`. Each container is a task, and the tasks of an instance
-/// start together.
-const MAX_ENTRIES: usize = 100;
+/// Most entries of `containers`, `volumes` and `volumeMounts`.
+const MAX_ENTRIES: usize = mesita_base::limits::POD_ENTRIES.max;
 /// Bytes of the name of a container, of an endpoint or of a volume (Marathon's limit).
 const MAX_NAME_BYTES: usize = 63;
 
@@ -171,8 +169,8 @@ fn check_whole(pod: &Pod, wrong: Wrong<'_>) {
         }
     }
     let bytes = serde_json::to_vec(pod).map_or(0, |definition| definition.len());
-    if bytes > DEFINITION_BYTES {
-        wrong("/", &format!("the definition takes {bytes} bytes; the limit is {DEFINITION_BYTES}"));
+    if let Err(exceeded) = mesita_base::limits::DEFINITION.check(bytes) {
+        wrong("/", &exceeded.to_string());
     }
 }
 

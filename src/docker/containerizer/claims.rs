@@ -29,12 +29,17 @@ use super::containers::{Shared, TaskContext};
 use super::holder_image::HolderImageError;
 use super::ownership::{self, NewContainer, ProjectContainer, Role, UsedData};
 use super::reap::Reaper;
+use super::shared_listing::SharedListings;
 use super::{holder_image, labels};
 use crate::engine::{EngineError, Refusal, all_containers, is_absent, is_conflict};
 
-/// The services with data for which this agent has containers.
+/// What this agent knows about the owners of services.
 #[derive(Default)]
-pub(super) struct Claims(Mutex<BTreeMap<ProjectService, ClaimedService>>);
+pub(super) struct Claims {
+    /// The services with data for which this agent has containers.
+    services: Mutex<BTreeMap<ProjectService, ClaimedService>>,
+    listings: SharedListings<Result<Vec<ProjectContainer>, EngineError>>,
+}
 
 #[derive(Default)]
 struct ClaimedService {
@@ -109,7 +114,7 @@ impl Drop for ClaimUse {
 
 impl Claims {
     fn services(&self) -> MutexGuard<'_, BTreeMap<ProjectService, ClaimedService>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.services.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_of(&self, service: &ProjectService) -> Arc<tokio::sync::Mutex<()>> {
@@ -231,7 +236,8 @@ impl TaskContext<'_> {
         let (project, framework) = (&service.own.project, spec.framework_id.as_str());
         let (name, is_one_off, now) =
             (service.own.service.as_str(), service.is_one_off, seconds(&shared.clock));
-        let containers = of_project(client, project, now).await?;
+        let containers =
+            shared.claims.listings.get(project, Box::pin(of_project(client, project, now))).await?;
         let new_container =
             NewContainer { node: &shared.config.owner, framework, service: name, is_one_off, data, now };
         let before = spec.kept().and_then(|kept| kept.takes_over_before);

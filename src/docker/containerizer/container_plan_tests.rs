@@ -280,6 +280,18 @@ fn fixed_ports_outside_of_the_offers_are_published() {
 }
 
 #[test]
+fn a_large_range_is_bound_to_a_single_address() {
+    let with_more_addresses = |last: u16| {
+        let flag = |port| v1::Parameter { key: "publish".to_owned(), value: format!("{port}:{port}/udp") };
+        let (network, parameters) = (Some(Network::Bridge.into()), (10_001..=last).map(flag).collect());
+        let spec = spec(DockerInfo { network, parameters, ..image("i") });
+        plan(&spec, LOOPBACK, &owner(), None).expect("a plan").default_bindings.len()
+    };
+    assert_eq!(with_more_addresses(11_000), 1_000);
+    assert_eq!(with_more_addresses(11_001), 0);
+}
+
+#[test]
 fn containers_of_type_mesos_publish_ports_with_their_mappings() {
     let spec = |host_port| {
         let port_mappings = vec![PortMapping { host_port, container_port: 80, protocol: None }];

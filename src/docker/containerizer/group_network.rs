@@ -250,8 +250,9 @@ impl Shared {
         self.ensure_holder_image(client).await?;
         let started = async {
             let _networks = self.networks.delay_replacements(&plan).await;
+            let patient = super::ports::client_for_start(client, &plan);
             let more_networks = start::create(self, client, name, plan).await?;
-            start::start_created(client, name, more_networks).await
+            start::start_created(&patient, name, more_networks).await
         };
         match Box::pin(started).await {
             Ok(found) => Ok(found),

@@ -202,7 +202,8 @@ impl KeptStart<'_> {
                 // A start would undo a stop that has come since.
                 return Ok((client.read_container(id).await?, attached));
             }
-            let problem = match start::start_created(client, id, Vec::new()).await {
+            let patient = super::ports::client_for_start(client, &plan);
+            let problem = match start::start_created(&patient, id, Vec::new()).await {
                 Ok(found) => return Ok((found, attached)),
                 Err(problem) => problem,
             };

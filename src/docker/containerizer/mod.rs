@@ -77,6 +77,7 @@ mod secrets;
 mod service_network;
 mod services;
 mod shared_engine;
+mod shared_listing;
 mod sharing_error;
 mod start;
 mod start_permit;

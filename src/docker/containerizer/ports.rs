@@ -8,6 +8,7 @@ use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::docker::is_protocol;
 use mesita_api::v1::container_info::docker_info::{Network, PortMapping};
+use mesita_base::limits;
 use mesita_os::port_holder::{self, Holder};
 use mesita_os::users;
 
@@ -72,9 +73,18 @@ pub(super) fn bind(
         let last = last.map(|last| format!("-{last}")).unwrap_or_default();
         bind(container_port, port.address, format!("{}{last}", port.host));
     }
+    // Each additional address costs another `docker-proxy` process for each port.
+    if plan.default_bindings.len() > limits::PORT_MAPPINGS.max {
+        plan.default_bindings.clear();
+    }
     plan.body.exposed_ports = Some(bindings.keys().cloned().collect());
     plan.host.port_bindings = Some(bindings);
     Ok(())
+}
+
+/// A client that waits long enough for the engine to publish the ports of a container, which it does one at a time.
+pub(super) fn client_for_start(client: &bollard::Docker, plan: &ContainerPlan) -> bollard::Docker {
+    client.clone().with_timeout(client.timeout() + limits::time_to_publish(plan.published.len()))
 }
 
 /// The container's port of a mapping, as `80/tcp`.

@@ -256,7 +256,8 @@ impl TaskContext<'_> {
             permit.check()?;
             // Attach before the start, so that no output is missed.
             let attached = logs::attach(client, name, true, plan.body.tty == Some(true)).await;
-            let problem = match start_created(client, name, more_networks).await {
+            let patient = ports::client_for_start(client, &plan);
+            let problem = match start_created(&patient, name, more_networks).await {
                 Ok(found) => return Ok((found, attached)),
                 Err(problem) => problem,
             };

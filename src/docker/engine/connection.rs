@@ -9,7 +9,7 @@ use tokio::sync::OnceCell;
 
 use super::EngineError;
 use super::config::{ConfigFile, folder_of_user};
-use super::transport::Transport;
+use super::transport::{ConnectError, Transport};
 use super::version::ApiVersion;
 
 /// The first version of the API with a hardware address for each network of a container.
@@ -57,7 +57,10 @@ impl Engine {
         match self.client().await?.ping().await {
             Ok(_) => Ok(()),
             // The transport has explained it.
-            Err(Error::IOError { err }) => Err(EngineError::Unreachable(err.to_string())),
+            Err(Error::IOError { err }) => Err(match err.downcast::<ConnectError>() {
+                Ok(explained) => explained.into(),
+                Err(other) => EngineError::Unreachable(other.to_string()),
+            }),
             Err(error) => Err(transport()?.absent(&std::io::Error::other(explain(&error))).into()),
         }
     }

@@ -77,7 +77,10 @@ impl Service<Uri> for Dialer {
 pub(super) fn cause(error: &(dyn std::error::Error + 'static)) -> io::Error {
     let cause = root_cause(error);
     match cause.downcast_ref::<io::Error>() {
-        Some(system) => io::Error::new(system.kind(), system.to_string()),
+        Some(system) => match system.raw_os_error() {
+            Some(code) => io::Error::from_raw_os_error(code),
+            None => io::Error::new(system.kind(), system.to_string()),
+        },
         None => io::Error::other(cause.to_string()),
     }
 }

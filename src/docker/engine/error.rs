@@ -68,6 +68,7 @@ impl From<ConnectError> for EngineError {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::PermissionDenied { .. } => Self::PermissionDenied(error.to_string()),
+            ConnectError::Exhausted(_) => Self::Request(error.to_string()),
             _ => Self::Unreachable(error.to_string()),
         }
     }

@@ -14,6 +14,7 @@ use hyper::header::{HeaderMap, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use mesita_base::exhaustion::Exhaustion;
 use mesita_crypto::http_connection::{Body, HttpConnection};
 
 use super::config::folder_of_user;
@@ -56,6 +57,8 @@ pub(super) enum ConnectError {
     PermissionDenied { place: String, reason: String },
     #[error("no Docker engine answers at {place}: {}. {remedy}", .reason.trim_end_matches('.'))]
     NoAnswer { place: String, reason: String, remedy: &'static str },
+    #[error("cannot connect to Docker, because mesita {0}")]
+    Exhausted(Exhaustion),
 }
 
 impl Transport {
@@ -142,6 +145,9 @@ impl Transport {
 
     /// The error for an engine that does not answer.
     pub(super) fn absent(&self, reason: &io::Error) -> ConnectError {
+        if let Some(exhaustion) = Exhaustion::of(reason) {
+            return ConnectError::Exhausted(exhaustion);
+        }
         let is_denied = reason.kind() == io::ErrorKind::PermissionDenied;
         let place = self.endpoint.describe();
         let reason = reason.to_string().split_whitespace().collect::<Vec<_>>().join(" ");

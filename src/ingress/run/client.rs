@@ -21,6 +21,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use mesita_api::interfaces::ByteStream;
 use mesita_base::connections::{Place, Waiting};
+use mesita_base::http2::TRUSTED_CONNECTION_WINDOW_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -31,11 +32,11 @@ use super::{Shared, lock, request};
 use crate::core::request::{Origin, Refusal};
 
 /// Maximum size of the head of a request. A larger one gets the status 431.
-const MAX_HEAD_BYTES: u16 = u16::MAX;
+pub(super) const MAX_HEAD_BYTES: u16 = u16::MAX;
 /// Maximum number of requests in progress on a connection with HTTP/2.
 const MAX_STREAMS: u32 = 128;
 /// Bytes of a request with HTTP/2 that may wait here for a slow instance.
-const HTTP2_WINDOW_BYTES: u32 = 1 << 20;
+const HTTP2_WINDOW_BYTES: u32 = 512 << 10;
 /// Checks of a connection within the timeout for the head of a request.
 const CHECKS_PER_HEAD_TIMEOUT: u32 = 5;
 /// Interval between pings on a connection with HTTP/2, which find out that a client with a quiet stream is gone.
@@ -189,11 +190,17 @@ impl Client {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
         builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES.into());
-        // A proxy has the requests of many clients on one connection, where none may use up the window of the others.
-        let shares = if self.shared.config.trusts(self.address) { MAX_STREAMS } else { 1 };
-        builder
-            .initial_stream_window_size(HTTP2_WINDOW_BYTES)
-            .initial_connection_window_size(HTTP2_WINDOW_BYTES * shares);
+        // No request may use up the window of the others. This window also has room for a stream that is full of the
+        // smallest gRPC messages (see `mesita_base::http2`).
+        builder.initial_stream_window_size(HTTP2_WINDOW_BYTES);
+        builder.initial_connection_window_size(HTTP2_WINDOW_BYTES * MAX_STREAMS);
+        // A browser cancels all its requests when the user leaves a page.
+        builder.max_pending_accept_reset_streams(MAX_STREAMS as usize);
+        // A proxy has the requests of many clients on one connection, which it keeps for days.
+        if self.shared.config.trusts(self.address) {
+            builder.initial_connection_window_size(TRUSTED_CONNECTION_WINDOW_BYTES);
+            builder.max_local_error_reset_streams(None);
+        }
         let mut connection = builder.serve_connection(stream, service);
         tokio::select! {
             biased;

@@ -17,11 +17,13 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use mesita_api::discovery::TaskPort;
 use mesita_api::interfaces::{ByteStream, TaskNetwork};
+use mesita_base::http2::TRUSTED_CONNECTION_WINDOW_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, timeout};
 
 use super::body::RequestBody;
+use super::client::MAX_HEAD_BYTES;
 use super::lock;
 
 /// Time after which an unused connection is closed.
@@ -145,6 +147,9 @@ impl Instance {
         if self.is_http2 {
             let mut builder = http2::Builder::new(TokioExecutor::new());
             builder.initial_stream_window_size(HTTP2_WINDOW_BYTES);
+            builder.initial_connection_window_size(TRUSTED_CONNECTION_WINDOW_BYTES);
+            builder.max_header_list_size(MAX_HEAD_BYTES.into());
+            builder.max_local_error_reset_streams(None);
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection);
             return Ok(Connection::Http2(sender));

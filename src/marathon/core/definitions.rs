@@ -223,7 +223,10 @@ impl Services {
         }
         if was_damaged {
             // Now the framework may know which ports the instances use.
-            app.statuses().for_each(|status| self.port_index.add(status));
+            for status in app.statuses() {
+                self.port_index.add(status);
+                self.default_load.add(status);
+            }
         }
         // These may have waited for the end of this app, which now runs on.
         needed.iter().for_each(|id| self.mark_dirty(id));
@@ -276,7 +279,10 @@ impl Services {
         if let Some(before) = before {
             before.task_ids().iter().for_each(|task_id| drop(self.by_task.remove(task_id)));
             status_before = self.apps.get_mut(&before.app_id).and_then(|app| app.remove_status(id));
-            status_before.iter().for_each(|status| self.port_index.remove(status));
+            if let Some(status) = &status_before {
+                self.port_index.remove(status);
+                self.default_load.remove(status);
+            }
             self.forget_if_over(&before.app_id);
         }
         // A relaunched instance has another task, to which the status of the old one does not apply.
@@ -302,6 +308,7 @@ impl Services {
         }
         self.references.add_volumes(after);
         self.port_index.add(&status);
+        self.default_load.add(&status);
         self.apps.entry(after.app_id.clone()).or_default().put_status(status);
     }
 

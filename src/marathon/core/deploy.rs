@@ -17,7 +17,7 @@ use mesita_state::Instance;
 use super::app_state::AppState;
 use super::definitions::Version;
 use super::demand::MissingInstances;
-use super::instance_status::{InstanceStatus, LAUNCH_TIMEOUT};
+use super::instance_status::InstanceStatus;
 use super::io::Effect;
 use super::launch::PlacementCounts;
 use super::spread::GroupCounts;
@@ -209,15 +209,14 @@ impl Services {
                 status.pending_since.get_or_insert(now.mono);
             }
             if status.overdue_at().is_some_and(|at| at <= now.mono) {
-                overdue.push(Arc::clone(&status.instance));
+                overdue.push((Arc::clone(&status.instance), status.launch_timeout()));
             }
             if status.is_given_up(now.mono) || status.has_lost_volumes(&state) {
                 expunged.push(Arc::clone(&status.instance));
             }
         }
-        for instance in overdue {
-            let message =
-                format!("killed because it did not run {} s after its launch", LAUNCH_TIMEOUT.as_secs());
+        for (instance, timeout) in overdue {
+            let message = format!("killed because it did not run {} s after its launch", timeout.as_secs());
             self.record_failure(&instance, TaskState::TaskFailed, message, now, effects);
             self.kill(&instance, now, effects);
         }

@@ -129,3 +129,46 @@ fn a_chosen_port_returns_only_after_all_others() {
     let in_turns = offered.into_iter().cycle().skip_while(|port| *port != ports[0]);
     assert_eq!(ports, in_turns.take(12).collect::<Vec<u32>>());
 }
+
+/// An app with one port that the framework chooses, and a published range.
+fn with_range(version: u32, range: std::ops::RangeInclusive<u32>) -> Value {
+    let mut app = published("/media", version, json!({ "hostPort": 0 }));
+    let flags = range.map(|port| json!({ "key": "publish", "value": format!("{port}:{port}/udp") }));
+    app["container"]["docker"]["parameters"] = flags.collect();
+    app
+}
+
+#[test]
+fn a_published_range_takes_the_offered_ports_that_it_covers() {
+    let mut script = Script::new();
+    script.put(&[with_range(1, 30_000..=31_998)]);
+    script.subscribe();
+    let task = launch(&mut script, "big").remove(0);
+    let resources = mesita_api::resources::Resources::from_wire(&task.resources).expect("resources");
+    assert_eq!(resources.ranges("ports"), [(31_000, 31_999)]);
+    assert_eq!(script.core.tasks(None)[0].instance.ports, [31_999]);
+}
+
+#[test]
+fn a_published_range_waits_for_a_port_that_another_framework_uses() {
+    let mut script = Script::new();
+    script.put(&[with_range(1, 30_000..=31_500)]);
+    script.subscribe();
+    script.offer_of("big", "cpus:1;mem:64;ports:[31000-31099,31101-31999]", &[]);
+    script.commit();
+    assert_eq!(script.tasks(), [""; 0]);
+    assert_eq!(launch(&mut script, "big").len(), 1);
+}
+
+#[test]
+fn a_published_range_extends_the_launch_timeout() {
+    let mut script = Script::new();
+    script.put(&[with_range(1, 10_001..=11_100)]);
+    script.subscribe();
+    let task = launch(&mut script, "big").remove(0).task_id.value;
+    script.update(&task, mesita_api::v1::TaskState::TaskStarting);
+    script.run_for(super::script_tests::seconds(1_399));
+    assert_eq!(script.take_kills(), [""; 0]);
+    script.run_for(super::script_tests::seconds(2));
+    assert_eq!(script.take_kills(), [task]);
+}

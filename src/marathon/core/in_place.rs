@@ -252,7 +252,8 @@ impl Services {
             }
             if !status.killing && status.unreachable.is_none() && !status.is_leaving() {
                 let is_managed = |port: &u32| self.offered_ports.has(&instance.agent_id, *port);
-                let held = old.resources_with(instance.ports.iter().copied().filter(is_managed));
+                let ports = old.used_ports(&instance.ports).map(|port| port.number);
+                let held = old.resources_with(ports.filter(is_managed));
                 found.replaceable.push((Arc::clone(instance), held));
             }
         }

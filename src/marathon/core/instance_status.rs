@@ -22,7 +22,7 @@ use super::unreachable::UnreachableDeadlines;
 pub(super) const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long a task may take from its launch until it runs (Marathon: task_launch_timeout).
-pub(super) const LAUNCH_TIMEOUT: Duration = Duration::from_secs(300);
+const LAUNCH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The results of one health check of an instance.
 #[derive(Clone, Debug, Default)]
@@ -202,7 +202,13 @@ impl InstanceStatus {
 
     /// When the launch times out.
     pub(super) fn overdue_at(&self) -> Option<Mono> {
-        self.pending_since.filter(|_| self.is_coming()).map(|since| since.after(LAUNCH_TIMEOUT))
+        self.pending_since.filter(|_| self.is_coming()).map(|since| since.after(self.launch_timeout()))
+    }
+
+    /// How long the task may take until it runs.
+    pub(super) fn launch_timeout(&self) -> Duration {
+        let ports = self.app.as_ref().map_or(0, |app| app.published_ports().len());
+        LAUNCH_TIMEOUT + mesita_base::limits::time_to_publish(ports)
     }
 
     /// Whether the task is still starting. False while the master has not reported the task's state.

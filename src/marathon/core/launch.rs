@@ -11,7 +11,7 @@ use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
 use mesita_base::time::Now;
 use mesita_controllers::launch_claims;
-use mesita_definitions::role_of_group;
+use mesita_definitions::{AppSpec, role_of_group};
 use mesita_state::{Command, Instance, Reservation};
 
 use super::delay::Delay;
@@ -37,7 +37,8 @@ pub(super) struct OpenOffer {
     pub(super) offer: v1::Offer,
     pub(super) role: Role,
     pub(super) left: Resources,
-    /// The CPUs in `left`, in thousandths. Each app compares all offers by them, and to add them up takes long.
+    /// The CPUs in `left` without the default load of the agent, in thousandths. Each app compares all offers by them, and
+    /// to add them up takes long.
     pub(super) free_milli_cpus: i64,
     pub(super) tasks: Vec<(Instance, InstanceLaunch)>,
 }
@@ -73,6 +74,8 @@ struct SharedUse {
     port_users: PortUsers,
     /// Instances with volumes or numbered containers that are about to be launched.
     volume_users: Vec<Instance>,
+    /// The definition of each instance that was placed on these offers.
+    placed: Vec<Arc<AppSpec>>,
 }
 
 /// How many instances of an app are on each host, on each agent, and in each group of its constraints.
@@ -123,9 +126,13 @@ impl Services {
         }
         let offers = self.free_released(offers, now, effects);
         let mut open_offers: Vec<OpenOffer> = offers.into_iter().map(OpenOffer::new).collect();
+        for open_offer in &mut open_offers {
+            open_offer.free_milli_cpus -= self.default_load.milli_cpus(&open_offer.offer.agent_id.value);
+        }
         let missing = self.demand.apps();
         let is_waiting = !missing.is_empty();
-        let mut shared = SharedUse { port_users: self.port_users(&missing), volume_users: Vec::new() };
+        let mut shared =
+            SharedUse { port_users: self.port_users(&missing), volume_users: Vec::new(), placed: Vec::new() };
         for id in missing {
             if open_offers.iter().all(|open_offer| open_offer.tasks.len() >= MAX_LAUNCHES_PER_OFFER) {
                 break;
@@ -241,7 +248,7 @@ impl Services {
         now: Now,
     ) -> Option<Instance> {
         let Placement { target, others, old } = placement;
-        let SharedUse { port_users, volume_users } = shared;
+        let SharedUse { port_users, volume_users, placed } = shared;
         let (app, OpenOffer { offer, left, free_milli_cpus, tasks, .. }) =
             (Arc::clone(&target.app), open_offer);
         let (host, usable) = (offer.hostname.as_str(), app.usable_resources(left));
@@ -264,12 +271,14 @@ impl Services {
             Some(reject) => Err(reject.into()),
             None => matcher::matches(&app, offer, &usable, others, ports, &mut self.rng),
         };
+        let found = found.and_then(|found| self.within_quota(&app, &usable, found, placed));
         let mismatch = match found.and_then(|found| with_disks(&app, left, found)) {
             Ok(found) => {
                 for used in found.disks.iter().chain([&found.resources]) {
                     left.subtract(used).ok()?;
                 }
-                *free_milli_cpus = left.milli("cpus");
+                *free_milli_cpus -= app.counted_milli("cpus");
+                placed.push(Arc::clone(&app));
                 let number = self.container_number(target, volume_number, volume_users);
                 let instance = self.instance(target, offer, found.ports.clone(), volume_number, None, now);
                 let instance = Instance { number, ..instance };

@@ -172,7 +172,7 @@ pub(super) fn fits(
         return Err(RejectReason::DeclinedScarceResources.because(details).into());
     }
     // The agent never offers the others, so they are no resources.
-    let wanted = app.resources_with(ports.iter().copied().filter(is_managed));
+    let wanted = app.resources_with(app.used_ports(&ports).map(|port| port.number).filter(is_managed));
     // The checks above have found enough of each.
     let resources = left.pick(&wanted).unwrap_or(wanted);
     Ok(Match { ports, resources, disks: Vec::new() })
@@ -201,10 +201,15 @@ fn pick_ports(
     rng: &mut Rng,
 ) -> Result<Vec<u32>, Mismatch> {
     let offered = Ranges::new(left.ranges("ports")).unwrap_or_default();
+    let mut published = app.published_ports().iter().filter(|port| is_managed(&port.number));
+    if let Some(port) = published.find(|port| !offered.has(port.number.into())) {
+        return Err(Mismatch::Port(*port));
+    }
     let wanted = || app.ports.iter().map(|port| port.host);
     let mut free: Vec<u32> = Vec::new();
     let any = wanted().filter(|port| *port == HostPort::Any).count();
     if any > 0 {
+        let fixed: BTreeSet<u32> = app.fixed_ports().map(|port| port.number).collect();
         let count = offered.count();
         let passed = |last: u32| count - offered.without(&Ranges::one(0, last.into())).count();
         let start = last.map_or_else(|| rng.below(count), passed);
@@ -212,7 +217,7 @@ fn pick_ports(
         free = numbers
             .flatten()
             .filter_map(|port| u32::try_from(port).ok())
-            .filter(|port| wanted().all(|wanted| wanted != HostPort::Fixed(*port)))
+            .filter(|port| !fixed.contains(port))
             .take(any)
             .collect();
     }

@@ -7,7 +7,7 @@ use mesita_api::v1::TaskState;
 use mesita_api::v1::scheduler::{Call, Event, call};
 use mesita_base::time::Mono;
 
-use super::instance_status::{InstanceStatus, LAUNCH_TIMEOUT};
+use super::instance_status::InstanceStatus;
 use super::state::Services;
 
 /// The counters, without the types of status updates. Each exists from the start, so that clients can compute rates.
@@ -114,7 +114,8 @@ impl Services {
             matches!(status.state, TaskState::TaskStaging | TaskState::TaskStarting)
         };
         let is_overdue = |status: &InstanceStatus| {
-            is_staged(status) && status.pending_since.is_some_and(|since| since.after(LAUNCH_TIMEOUT) <= now)
+            is_staged(status)
+                && status.pending_since.is_some_and(|since| since.after(status.launch_timeout()) <= now)
         };
         out.gauge("instances.running.gauge", count(&|status| status.state == TaskState::TaskRunning));
         out.gauge("instances.staged.gauge", count(&is_staged));

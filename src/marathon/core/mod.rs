@@ -19,6 +19,9 @@ mod containers;
 mod controllers;
 #[cfg(test)]
 mod damage_tests;
+mod default_load;
+#[cfg(test)]
+mod default_load_tests;
 mod definitions;
 mod delay;
 mod demand;

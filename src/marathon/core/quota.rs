@@ -1,28 +1,67 @@
-//! Says which quota holds an app back. The master enforces quota through its offers; the framework only explains.
+//! Says which quota holds an app back. The master enforces quota through its offers. The framework enforces it only for
+//! the default reservations of compose services, which the master does not always see.
+
+use std::sync::Arc;
 
 use mesita_api::quota::describe;
+use mesita_api::resources::Resources;
 use mesita_api::resources::roles::top_level;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_definitions::AppSpec;
 
 use super::instance_status::InstanceStatus;
+use super::matcher::{Match, Mismatch, RejectReason};
 use super::placement_failure::PlacementFailure;
 use super::state::Services;
 
+/// The definitions of the instances that have not ended.
+fn running<'a>(statuses: impl Iterator<Item = &'a InstanceStatus>) -> impl Iterator<Item = &'a AppSpec> {
+    statuses.filter(|status| !status.is_over()).filter_map(|status| status.app.as_deref())
+}
+
 impl Services {
+    /// Counts the default reservation of a new instance against the quota of its role. The task takes that reservation if
+    /// `offered` has room, so that the master counts it too. `placed` has the instances of the current offers.
+    ///
+    /// # Errors
+    /// The quota has no room for the instance.
+    pub(super) fn within_quota(
+        &self,
+        app: &AppSpec,
+        offered: &Resources,
+        mut found: Match,
+        placed: &[Arc<AppSpec>],
+    ) -> Result<Match, Mismatch> {
+        let quota = self.sharing.quotas.get(top_level(app.role.as_str()));
+        if app.kept.is_none() || quota.is_none_or(|quota| quota.limits.is_empty()) {
+            return Ok(found);
+        }
+        let unrecorded = self.apps.keys().flat_map(|id| self.unrecorded(id));
+        let unrecorded: Vec<Arc<AppSpec>> = unrecorded.filter_map(|one| self.launched_from(one)).collect();
+        let starting = unrecorded.iter().chain(placed).map(Arc::as_ref);
+        // As in the master, an unreachable instance leaves its share to its replacement.
+        let reachable = self.all_statuses().filter(|status| status.unreachable.is_none());
+        if let Some(failure) = self.exceeded_limit(app, running(reachable).chain(starting)) {
+            return Err(RejectReason::UnfulfilledConstraint.because(failure.to_string()).into());
+        }
+        if let Some(default) = offered.without(&found.resources).pick(&app.default_reservation) {
+            found.resources.add(&default);
+        }
+        Ok(found)
+    }
+
     /// The limit that leaves no room for another instance of an app, beside the instances of `holders`.
     fn exceeded_limit<'a>(
         &self,
         app: &AppSpec,
-        holders: impl Iterator<Item = &'a InstanceStatus>,
+        holders: impl Iterator<Item = &'a AppSpec>,
     ) -> Option<PlacementFailure> {
         let role = top_level(app.role.as_str());
         let limits = &self.sharing.quotas.get(role)?.limits;
-        let holders = holders.filter(|status| !status.is_over()).filter_map(|status| status.app.as_deref());
         let holders: Vec<&AppSpec> = holders.filter(|other| top_level(other.role.as_str()) == role).collect();
         limits.iter().find_map(|(name, limit)| {
-            let used: i64 = holders.iter().map(|other| other.resources.milli(name)).sum();
-            let wanted = app.resources.milli(name);
+            let used: i64 = holders.iter().map(|other| other.counted_milli(name)).sum();
+            let wanted = app.counted_milli(name);
             (wanted > 0 && used + wanted > *limit).then(|| {
                 let [wanted, limit, used] = [wanted, *limit, used].map(|milli| describe(name, milli));
                 PlacementFailure {
@@ -36,7 +75,7 @@ impl Services {
     /// Why quota keeps the missing instances of an app from starting now.
     pub(super) fn quota_reason(&self, id: &str) -> Option<String> {
         let app = self.target_version(id)?.app;
-        if let Some(failure) = self.exceeded_limit(&app, self.all_statuses()) {
+        if let Some(failure) = self.exceeded_limit(&app, running(self.all_statuses())) {
             return Some(failure.to_string());
         }
         let own = top_level(app.role.as_str());
@@ -63,6 +102,6 @@ impl Services {
                 && !other.definition.labels.contains_key(ONE_OFF)
         };
         let apps = self.apps.keys().filter_map(|id| self.app(id)).filter(competes);
-        self.exceeded_limit(&app, apps.flat_map(|other| self.lasting_instances(other.id())))
+        self.exceeded_limit(&app, running(apps.flat_map(|other| self.lasting_instances(other.id()))))
     }
 }

@@ -209,7 +209,7 @@ impl Services {
         let found = found.map_err(|mismatch| explain(mismatch, host, self.nodes.name(host), port_users))?;
         let instance = self.instance(target, offer, found.ports.clone(), 1, Some(reservation), now);
         found.disks.iter().chain([&found.resources]).for_each(|used| *left = left.without(used));
-        *free_milli_cpus = left.milli("cpus");
+        *free_milli_cpus -= target.app.counted_milli("cpus");
         let launch = InstanceLaunch::new(&target.app, &instance, &found, 1, &offer.framework_id);
         port_users.add(&instance, &target.app);
         tasks.push((instance.clone(), launch));

@@ -12,6 +12,7 @@ use mesita_controllers::{Eviction, Jobs, Nodes, Operations, Records, Releases};
 use mesita_state::{Command, Reply, State};
 
 use super::app_state::AppState;
+use super::default_load::DefaultLoad;
 use super::definitions::AppDefinitions;
 use super::demand::OfferDemand;
 use super::departures::Drains;
@@ -77,6 +78,7 @@ pub struct Services {
     pub(super) references: References,
     pub(super) offered_ports: OfferedPorts,
     pub(super) port_index: PortIndex,
+    pub(super) default_load: DefaultLoad,
     pub(super) releases: ReleasedReservations,
     /// The last unused offer of each host, while an app waits.
     pub(super) unused_offers: BTreeMap<String, UnusedOffer>,
@@ -130,6 +132,7 @@ impl Services {
             references: References::default(),
             offered_ports: OfferedPorts::default(),
             port_index: PortIndex::default(),
+            default_load: DefaultLoad::default(),
             releases: ReleasedReservations::default(),
             unused_offers: BTreeMap::new(),
             directory_reports: DirectoryReports::default(),
@@ -335,6 +338,7 @@ impl Services {
     fn check_indexes(&self) {
         self.launches.sanity_check();
         self.check_port_index();
+        self.check_default_load();
         let definitions = || self.apps.values().filter_map(AppState::definitions);
         let mut versions = definitions().flat_map(AppDefinitions::versions);
         assert!(versions.all(|version| self.references.has(&version.app)), "the index of what apps need");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesita_api::marathon::{MarathonError, SecretRequest};
-use mesita_api::secrets::{MAX_SECRET_BYTES, SecretValue, secrets_of, with_value};
+use mesita_api::secrets::{SecretValue, secrets_of, with_value};
 use mesita_api::v1::{self, scheduler};
 use mesita_crypto::secrets::{CipherError, SecretKey, SecretKeys};
 use mesita_definitions::check_secret_name;
@@ -58,9 +58,8 @@ impl SecretStore {
         is_new: bool,
     ) -> Result<SecretRequest, MarathonError> {
         check_secret_name(&name).map_err(|error| MarathonError::BadRequest(error.to_string()))?;
-        if value.bytes().len() > MAX_SECRET_BYTES {
-            let problem = format!("the value of a secret may have at most {} KiB", MAX_SECRET_BYTES / 1024);
-            return Err(MarathonError::BadRequest(problem));
+        if let Err(exceeded) = mesita_base::limits::SECRET.check(value.bytes().len()) {
+            return Err(MarathonError::BadRequest(format!("the secret {name} {exceeded}")));
         }
         (self.check)(&name, value.bytes())?;
         check_version(self.registry.view().version())?;

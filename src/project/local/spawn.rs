@@ -1,5 +1,6 @@
 //! Starts the process of a project's cluster in the background. `cli::own_cluster::background` is what that process does.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -49,11 +50,16 @@ pub async fn start_cluster(
 ) -> Result<RunningCluster> {
     let project = &state.project;
     state.create()?;
-    let failed =
-        |problem: std::io::Error| ClientError::new(format!("the cluster cannot be started: {problem}"));
+    let failed = |problem: std::io::Error| {
+        ClientError::new(format!(
+            "the cluster cannot be started in {}: {problem}",
+            state.data_dir().display()
+        ))
+    };
     let log = private_options().create(true).append(true).open(state.log()).map_err(failed)?;
     let log_begin = log.metadata().map_err(failed)?.len();
     let mut command = Command::new(own_program()?);
+    mesita_os::open_files::restore_in(&mut command);
     // The empty name stands for Marathon definitions without a compose project.
     command.arg("dev").arg(format!("--background={}", project.name.as_deref().unwrap_or_default()));
     if when_unused == WhenUnused::End {
@@ -80,6 +86,12 @@ pub async fn start_cluster(
         Err(_) => StartError::TimedOut(timeout),
     };
     let log = last_lines(&state.log(), log_begin, SHOWN_LOG_LINES);
+    // On a full disk, the cluster cannot log why it has failed.
+    if log.trim().is_empty() {
+        let appended =
+            private_options().append(true).open(state.log()).and_then(|mut log| log.write_all(b"\n"));
+        appended.map_err(failed)?;
+    }
     Err(ClientError::new(format!("the cluster of {} did not start: {problem}\n{log}", project.title()))
         .hint(format!("its log is {}", state.log().display())))
 }

@@ -11,9 +11,8 @@
 mod mounts;
 mod secrets;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -23,6 +22,7 @@ use mesita_api::docker::Parameter;
 use mesita_api::marathon::{App, Volume};
 use mesita_api::secrets::MAX_SECRET_BYTES;
 use mesita_api::task_labels::{PROJECT, SERVICE};
+use mesita_base::limits;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, ProgressDisplay, Reporter, Result};
 use mesita_compose::apps::{HostPathKind, shared_mount};
@@ -39,9 +39,6 @@ pub use self::secrets::secrets_for_store;
 use crate::cluster_search;
 use crate::local::project_state::ProjectState;
 use crate::workload::{Workload, docker_of, docker_of_mut};
-
-/// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
-const MAX_MOUNT_BYTES: u64 = 100 << 20;
 
 /// Whether a backup of a project also saves the cluster's state to S3. A restore from there has only what the masters had.
 fn has_cluster_backup(project: &Project) -> bool {
@@ -72,6 +69,8 @@ pub struct Shipment<'a> {
     images: &'a ChosenImages,
     /// The pinned names of the images that the masters have received.
     sent: BTreeSet<String>,
+    /// The archive of each copied path, which many services may mount.
+    copies: BTreeMap<PathBuf, SnapshotPath>,
     /// The deployed apps of the project.
     deployed: Vec<DeployedApp>,
     context: DeployContext,
@@ -114,6 +113,7 @@ impl<'a> Shipment<'a> {
             display: None,
             images,
             sent: BTreeSet::new(),
+            copies: BTreeMap::new(),
             deployed: Vec::new(),
             context,
             warnings: Vec::new(),
@@ -214,16 +214,20 @@ impl<'a> Shipment<'a> {
         };
         match mounts::delivery(&self.describe(service, &path, is_read_only), self.context) {
             Delivery::Copy => {
-                let packed = match pack(&path) {
-                    Ok(packed) => packed,
-                    Err(error) if self.context.is_on_only_node && self.context.allows_host_paths => {
-                        let problem = pack_error(&path, &error).message;
-                        self.warnings.push(format!("{service} mounts {shown} in place: {problem}"));
-                        return Ok(());
-                    }
-                    Err(error) => return Err(pack_error(&path, &error)),
-                };
-                volume.host_path = Some(self.ship(packed).await?.to_string());
+                if !self.copies.contains_key(&path) {
+                    let packed = match pack(&path) {
+                        Ok(packed) => packed,
+                        Err(error) if self.context.is_on_only_node && self.context.allows_host_paths => {
+                            self.warnings
+                                .push(format!("{service} mounts {shown} in place: {}", error.message));
+                            return Ok(());
+                        }
+                        Err(error) => return Err(error),
+                    };
+                    let copy = self.ship(packed).await?;
+                    self.copies.insert(path.clone(), copy);
+                }
+                volume.host_path = self.copies.get(&path).map(ToString::to_string);
                 volume.mode = "RO".to_owned();
                 if !is_read_only {
                     self.warnings.push(format!(
@@ -302,18 +306,6 @@ impl<'a> Shipment<'a> {
     }
 }
 
-fn pack_error(path: &Path, error: &io::Error) -> ClientError {
-    let path = path.display();
-    if error.kind() != io::ErrorKind::FileTooLarge {
-        return ClientError::new(format!("{path} cannot be copied: {error}"));
-    }
-    let mebibytes = MAX_MOUNT_BYTES >> 20;
-    ClientError::usage(format!(
-        "{path} has more than {mebibytes} MiB, which is too much to copy to each machine"
-    ))
-    .hint("copy it into the image with a Dockerfile, or mount only what the service needs")
-}
-
 /// Refuses a service that needs the container of another one, which may run on another machine.
 fn check_shares_nothing(service: &str, app: &App) -> Result<()> {
     let Some(docker) = docker_of(app) else { return Ok(()) };
@@ -350,32 +342,28 @@ fn kind_of(path: &Path) -> HostPathKind {
 }
 
 /// Packs a file or folder into a temporary file. Also returns its name in the archive.
-fn pack(path: &Path) -> io::Result<(File, String)> {
-    let name = path.file_name().map_or_else(|| "root".to_owned(), |name| name.to_string_lossy().into_owned());
-    let file = tempfile::tempfile()?;
-    let limited = LimitedFile { file: &file, room: MAX_MOUNT_BYTES };
+fn pack(path: &Path) -> Result<(File, String)> {
+    let shown = path.display();
+    let failed = |error: io::Error| ClientError::new(format!("{shown} cannot be copied: {error}"));
     // A link would lead to nothing on another machine.
-    pack_reproducibly(&path.canonicalize()?, Path::new(&name), limited)?;
+    let real_path = path.canonicalize().map_err(failed)?;
+    let bytes = usize::try_from(size_of_tree(&real_path).map_err(failed)?).unwrap_or(usize::MAX);
+    limits::COPIED_MOUNT
+        .check(bytes)
+        .map_err(|exceeded| ClientError::usage(format!("{shown} {exceeded}")))?;
+    let name = path.file_name().map_or_else(|| "root".to_owned(), |name| name.to_string_lossy().into_owned());
+    let file = tempfile::tempfile().map_err(failed)?;
+    pack_reproducibly(&real_path, Path::new(&name), &file).map_err(failed)?;
     Ok((file, name))
 }
 
-/// A file that takes a limited number of bytes.
-struct LimitedFile<'a> {
-    file: &'a File,
-    room: u64,
-}
-
-impl Write for LimitedFile<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = u64::try_from(bytes.len()).map_err(io::Error::other)?;
-        self.room = self.room.checked_sub(length).ok_or(io::ErrorKind::FileTooLarge)?;
-        self.file.write_all(bytes)?;
-        Ok(bytes.len())
+/// The total size of the files at and below a path. Follows no link.
+fn size_of_tree(path: &Path) -> io::Result<u64> {
+    let metadata = fs::symlink_metadata(path)?;
+    if !metadata.is_dir() {
+        return Ok(metadata.len());
     }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
+    fs::read_dir(path)?.map(|entry| size_of_tree(&entry?.path())).sum()
 }
 
 #[cfg(test)]
@@ -414,10 +402,15 @@ mod tests {
         assert_eq!(archive("link"), archive("link"));
         assert_eq!(archive("link").1, "link");
         assert_ne!(archive("link").0, archive("real").0, "it has another name in the archive");
-        let file = tempfile::tempfile().expect("a file");
-        let mut limited = LimitedFile { file: &file, room: 3 };
-        assert_eq!(limited.write(b"abc").ok(), Some(3));
-        assert_eq!(limited.write(b"d").expect_err("full").kind(), io::ErrorKind::FileTooLarge);
+        fs::create_dir_all(path("static/video")).expect("created");
+        for name in ["static/a", "static/video/b"] {
+            File::create(path(name)).expect("created").set_len(600 << 20).expect("a sparse file");
+        }
+        let error = pack(&path("static")).expect_err("too large").message;
+        assert!(
+            error.contains("static exceeds") && error.contains("(1258291200 bytes; the limit is 1 GiB)"),
+            "{error}"
+        );
     }
 
     #[test]
@@ -426,7 +419,7 @@ mod tests {
         let path = folder.path().join("loop");
         std::os::unix::fs::symlink("loop", &path).expect("linked");
         assert_eq!(kind_of(&path), HostPathKind::Files);
-        let error = pack_error(&path, &pack(&path).expect_err("a loop of links"));
+        let error = pack(&path).expect_err("a loop of links");
         assert!(error.message.contains("loop cannot be copied"), "{error}");
     }
 }

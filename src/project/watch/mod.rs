@@ -32,6 +32,7 @@ mod events;
 mod mounts;
 mod project_watch;
 mod source_tree;
+mod stat;
 mod sync;
 mod watcher;
 

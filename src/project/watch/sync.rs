@@ -25,15 +25,17 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::decide::{FileTargets, Source};
 use super::mounts::{ProtectedMounts, absolute};
+use super::stat::{ExistingEntry, KnownEntries, command_lines, look_up};
 use crate::compose_apps::user_of;
 use crate::containers::copy::read_archive;
 
 /// Maximum number of bytes of the output of a failed command that an error shows.
 const MAX_SHOWN_BYTES: usize = 4096;
-/// Number of paths for which the engine is asked one by one. After that, reading whole folders is faster.
-const MAX_SINGLE_LOOKUPS: usize = 20;
-/// Number of paths for one `rm`. They stay far below the limit for the arguments of a program.
-const PATHS_PER_REMOVAL: usize = 200;
+/// Number of paths for which the engine is asked one by one. For more, one command in the container is faster.
+const MAX_SINGLE_LOOKUPS: usize = 3;
+/// Bytes that are read of the archive of a folder, if the container cannot run that command. The archive includes the
+/// content of all files, even ignored ones.
+const MAX_LISTING_BYTES: u64 = 1 << 20;
 /// Permissions of a folder that only the container needs, on the way to a target.
 const FOLDER_MODE: u32 = 0o755;
 /// Size of the pieces in which an archive is sent, in bytes.
@@ -66,24 +68,18 @@ struct Entry {
     owner: Owner,
 }
 
-/// What a container has at a path.
-#[derive(Clone, Copy)]
-struct ExistingEntry {
-    is_folder: bool,
-    owner: Owner,
-}
-
 /// The files of a container, as far as they are known, and as they will be after the archive has arrived.
 struct ContainerTree<'a> {
     task: &'a dyn RunningTask,
     service: &'a ServiceUser,
     user: Option<Owner>,
-    /// `None` for a path that is known not to exist.
-    known: BTreeMap<PathBuf, Option<ExistingEntry>>,
+    known: KnownEntries,
     /// Folders below which nothing exists that is not in `known`.
     complete: BTreeSet<PathBuf>,
     /// Number of paths for which the container was asked.
     lookups: usize,
+    /// Folders whose archives were read, perhaps only in part.
+    listed: BTreeSet<PathBuf>,
 }
 
 /// The changes that are not below a path that is gone or is no folder any more.
@@ -112,7 +108,8 @@ pub(super) async fn write(
         .partition(|(target, source)| *source == Source::Absent && mounts.protects(target));
     let known = BTreeMap::new();
     let complete = BTreeSet::new();
-    let mut tree = ContainerTree { task, service, user: None, known, complete, lookups: 0 };
+    let mut tree =
+        ContainerTree { task, service, user: None, known, complete, lookups: 0, listed: BTreeSet::new() };
     let (removed, mut entries) = tree.plan(&files).await.map_err(ClientError::of)?;
     // A file cannot take the place of a protected folder, nor a folder that of a file.
     let (unreplaced, removed): (Vec<String>, Vec<String>) =
@@ -123,7 +120,7 @@ pub(super) async fn write(
             "{target} stays in the container, because of a mount there; only a rule with that mount as its target deletes in it"
         ));
     }
-    for paths in removed.chunks(PATHS_PER_REMOVAL) {
+    for paths in command_lines(&removed) {
         let argv = ["rm", "-rf", "--"].map(str::to_owned).into_iter().chain(paths.iter().cloned()).collect();
         run(task, ExecCommand { argv, user: Some("0".to_owned()), ..ExecCommand::default() }).await?;
     }
@@ -165,6 +162,11 @@ impl ContainerTree<'_> {
     async fn plan(&mut self, files: &FileTargets) -> Result<(Vec<String>, Vec<Entry>), InspectError> {
         let mut removed = Vec::new();
         let mut entries = Vec::new();
+        let paths: Vec<PathBuf> = topmost(files).map(|(target, _)| absolute(target)).collect();
+        if paths.len() > MAX_SINGLE_LOOKUPS {
+            let with_folders: BTreeSet<&Path> = paths.iter().flat_map(|path| path.ancestors()).collect();
+            self.known = look_up(self.task, with_folders.into_iter()).await;
+        }
         // Each folder comes before its files.
         for (target, source) in topmost(files) {
             let path = absolute(target);
@@ -182,6 +184,8 @@ impl ContainerTree<'_> {
             let stays = present.is_some_and(|present| present.is_folder == is_folder);
             if present.is_some() && !stays {
                 removed.push(target.clone());
+                // A link to a folder may have had entries below it.
+                self.known.retain(|known, _| !known.starts_with(&path));
             }
             let owner = match present {
                 Some(present) => present.owner,
@@ -229,13 +233,14 @@ impl ContainerTree<'_> {
             let folder = path.parent().filter(|folder| folder.parent().is_some());
             if self.lookups > MAX_SINGLE_LOOKUPS
                 && let Some(folder) = folder
+                && self.listed.insert(folder.to_owned())
             {
-                self.read(folder, usize::MAX).await?;
+                self.read(folder, MAX_LISTING_BYTES).await?;
             }
         }
         // The folder may be a link, whose archive does not have the files behind it.
         if !self.is_known(path) {
-            self.read(path, 1).await?;
+            self.read(path, 0).await?;
         }
         Ok(self.known.get(path).copied().flatten())
     }
@@ -244,30 +249,34 @@ impl ContainerTree<'_> {
         self.known.contains_key(path) || path.ancestors().skip(1).any(|above| self.complete.contains(above))
     }
 
-    /// Reads the first entries of the archive of a path.
-    async fn read(&mut self, path: &Path, max_entries: usize) -> Result<(), InspectError> {
+    /// Reads the first entry of the archive of a path, and those that start within its first `max_bytes`.
+    async fn read(&mut self, path: &Path, max_bytes: u64) -> Result<(), InspectError> {
         let Some(archive) = self.archive_of(&path.to_string_lossy()).await? else {
             self.known.insert(path.to_owned(), None);
             self.complete.insert(path.to_owned());
             return Ok(());
         };
         let listed = read_entries(archive, move |entries| {
-            let listed = entries.take(max_entries).map(|entry| {
+            let mut listed = Vec::new();
+            for entry in entries {
                 let entry = entry?;
                 let is_folder = entry.header().entry_type().is_dir();
                 let owner = Owner::of_entry(entry.header())?;
-                Ok((Path::new("/").join(entry.path()?), ExistingEntry { is_folder, owner }))
-            });
-            listed.collect::<io::Result<Vec<_>>>()
+                listed.push((Path::new("/").join(entry.path()?), ExistingEntry { is_folder, owner }));
+                if entry.raw_file_position() + entry.size() > max_bytes {
+                    return Ok((listed, false));
+                }
+            }
+            Ok((listed, true))
         });
-        let listed = listed.await?;
+        let (listed, is_whole) = listed.await?;
         // Docker gives the first entry the name of the path, and Podman gives it none.
         let Some((root, first)) = listed.first().cloned() else { return Ok(()) };
         for (name, present) in listed {
             let Ok(below) = name.strip_prefix(&root) else { continue };
             self.known.entry(path.join(below)).or_insert(Some(present));
         }
-        if first.is_folder && max_entries == usize::MAX {
+        if first.is_folder && is_whole {
             self.complete.insert(path.to_owned());
         }
         Ok(())

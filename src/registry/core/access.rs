@@ -9,7 +9,7 @@ use mesita_base::time::Timestamp;
 use super::refusal::Refusal;
 
 /// Maximum number of API tokens.
-pub(super) const MAX_API_TOKENS: usize = 1_000;
+pub(super) const MAX_API_TOKENS: usize = mesita_base::limits::API_TOKENS.max;
 /// Maximum length of a token's name.
 const MAX_NAME_LENGTH: usize = 63;
 

@@ -64,3 +64,5 @@ pub const SHARES_BY_QUOTA: u32 = 11;
 pub const SHARES_LAYERS: u32 = 13;
 /// The first version in which releases record the digests of their images.
 pub const RECORDS_DIGESTS: u32 = 14;
+/// The first version whose masters replicate large releases, and keep fewer versions of large apps.
+pub const TAKES_LARGE_RELEASES: u32 = 14;

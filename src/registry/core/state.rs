@@ -383,7 +383,15 @@ impl State {
 
     fn apply_to_service(&mut self, command: ServiceCommand, time: Timestamp) -> Reply {
         let may_give_up = matches!(command, ServiceCommand::Reservations(_) | ServiceCommand::Operations(_));
-        let reply = Arc::make_mut(&mut self.service).apply(command, time);
+        let changed_apps: Vec<String> = match &command {
+            ServiceCommand::Put(plan) if self.version >= super::TAKES_LARGE_RELEASES => {
+                plan.apps.iter().map(|app| app.id.clone()).collect()
+            }
+            _ => Vec::new(),
+        };
+        let service = Arc::make_mut(&mut self.service);
+        let reply = service.apply(command, time);
+        changed_apps.iter().for_each(|id| service.trim_history(id));
         if may_give_up && self.version >= RECORDS_COPIES {
             // An agent that is gone never offers what was given up on it.
             let given_up =

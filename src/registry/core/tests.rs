@@ -516,3 +516,37 @@ fn commands_of_later_versions_ask_for_an_upgrade() {
     assert!(error.to_string().contains("upgrade this node"), "{error}");
     assert!(Command::decode(&[0xff]).is_err() && State::restore(&[0xff]).is_err());
 }
+
+#[test]
+fn large_apps_keep_fewer_versions_once_all_masters_agree() {
+    let new = super::TAKES_LARGE_RELEASES;
+    for (version, bytes, kept) in
+        [(new, 1_000, 50), (new, 20_000, 26), (new, 72_000, 10), (new - 1, 72_000, 50)]
+    {
+        let mut state = State::default();
+        apply(&mut state, Change::CreateCluster { cluster_id: "c".to_owned(), version });
+        for number in 1..=60 {
+            let definition = vec![b' '; bytes];
+            let app = mesita_state::AppVersion {
+                id: "/a".to_owned(),
+                version_ns: number,
+                definition,
+                ..Default::default()
+            };
+            let plan = mesita_state::Plan {
+                deployment_id: number.to_string(),
+                version: Timestamp::from_nanos(number),
+                apps: vec![app],
+                removed: Vec::new(),
+                steps: Vec::new(),
+                force: true,
+                create: false,
+                group_changes: None,
+                release: None,
+            };
+            apply(&mut state, Change::Service(mesita_state::Command::Put(Box::new(plan))));
+        }
+        let earlier = &state.service().apps().get("/a").expect("the app").earlier;
+        assert_eq!((earlier.len(), earlier.last().map(|app| app.version_ns)), (kept, Some(59)), "{bytes}");
+    }
+}

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::query::Query;
 use super::respond::{refusal, success};
 use crate::access::{Caller, address_of};
-use crate::body::whole_body;
+use crate::body::{limit_of, whole_body};
 use crate::error::{Answer, Refusal};
 use crate::messages::{text_of, without_byte_order_mark};
 
@@ -81,7 +81,8 @@ impl FromRequest<Arc<dyn MarathonApi>> for Call {
     /// the browser for permission first.
     async fn from_request(request: HttpRequest, api: &Arc<dyn MarathonApi>) -> Result<Self, Refusal> {
         let (parts, body) = request.into_parts();
-        let body = whole_body(body).await.map_err(|(status, problem)| refusal(status, &problem))?;
+        let body = whole_body(body, limit_of(parts.uri.path())).await;
+        let body = body.map_err(|(status, problem)| refusal(status, &problem))?;
         let media_type = text_of(&parts.headers, header::CONTENT_TYPE.as_str());
         let is_json = negotiate::content_type(media_type) == Ok(Encoding::Json);
         if !is_json && !body.is_empty() && parts.method != Method::GET {

@@ -111,6 +111,7 @@ impl Stack {
         let redirect =
             |text: &str| moved().fold(text.to_owned(), |text, (old, new)| replace_port(&text, old, new));
         let mut command = Command::new(&words[0]);
+        mesita_os::open_files::restore_in(command.as_std_mut());
         command.args(words[1..].iter().map(|word| redirect(word)));
         command.envs(std::env::vars_os().filter_map(|(name, value)| Some((name, redirect(value.to_str()?)))));
         for port in &self.ports {

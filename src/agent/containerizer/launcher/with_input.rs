@@ -22,8 +22,10 @@ pub(super) fn run_with_pipe(path: &str, program: &str, arguments: &[String]) -> 
         Ok(input) => input,
         Err(error) => return no_input(path, &error),
     };
+    let mut command = Command::new(program);
+    mesita_os::open_files::restore_in(&mut command);
     // This returns only if the command did not start.
-    let error = Command::new(program).args(arguments).stdin(input).exec();
+    let error = command.args(arguments).stdin(input).exec();
     not_started(program, &error)
 }
 
@@ -38,6 +40,7 @@ pub(super) fn run_on_terminal(path: &str, program: &str, arguments: &[String]) -
     let signals: SigSet = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP].into_iter().collect();
     let mut command = Command::new(program);
     command.args(arguments);
+    mesita_os::open_files::restore_in(&mut command);
     child::begin_clean(&mut command, Vec::new(), None);
     let started = signals
         .thread_block()

@@ -118,6 +118,7 @@ const LAUNCHER_VARIABLES: [&str; 5] =
 /// Prepares the command of a launcher, with only those environment variables that it needs.
 pub(super) fn launcher_command(program: &Path) -> Command {
     let mut command = Command::new(program);
+    mesita_os::open_files::restore_in(&mut command);
     command.env_clear();
     command.envs(LAUNCHER_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     command

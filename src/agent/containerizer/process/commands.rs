@@ -95,6 +95,7 @@ impl TaskCommands {
                 .env_clear()
                 .envs(self.environment.iter().map(|(name, value)| (name, value)));
             command.envs(exec.environment.iter().map(|(name, value)| (name, value))).current_dir(&directory);
+            mesita_os::open_files::restore_in(&mut command);
             prepare(&mut command)?;
             child::begin_clean(
                 &mut command,

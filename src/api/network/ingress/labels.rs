@@ -26,8 +26,8 @@ const MAX_HOST_BYTES: usize = 253;
 const MAX_HOST_LABEL_BYTES: usize = 63;
 /// Maximum length of the path of a route.
 const MAX_PATH_BYTES: usize = 1024;
-/// Maximum number of routes of a port: its hosts times its paths. The directory has them for each task.
-const MAX_ROUTES: usize = 256;
+/// Maximum number of routes of a port: its hosts times its paths.
+const MAX_ROUTES: usize = mesita_base::limits::ROUTES.max;
 
 /// What the labels with the same index say.
 #[derive(Clone, Debug, PartialEq, Eq)]

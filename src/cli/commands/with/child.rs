@@ -24,7 +24,9 @@ type Variables = Vec<(String, String)>;
 
 /// Starts the command.
 pub(super) fn start(program: &OsString, rest: &[OsString], env: Variables) -> Result<Child, ClientError> {
-    Command::new(program).args(rest).envs(env).kill_on_drop(true).spawn().map_err(|error| {
+    let mut command = Command::new(program);
+    mesita_os::open_files::restore_in(command.as_std_mut());
+    command.args(rest).envs(env).kill_on_drop(true).spawn().map_err(|error| {
         let code = if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 };
         ClientError::with(
             Exit::Command(code),

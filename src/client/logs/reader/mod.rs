@@ -9,6 +9,7 @@ use mesita_api::task_exit::TaskExit;
 use mesita_api::tasks::sandbox;
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
+use mesita_messages::output_files::dropped_marker;
 
 use self::cursor::{Cursor, RotatedFiles, Step, rotated_among};
 use super::line_splitter::LineSplitter;
@@ -109,6 +110,8 @@ struct Reading {
     other_has_more: bool,
     /// Size of the file at the first read. A read of everything stops there and does not wait for later output.
     end: Option<u64>,
+    /// Rotation has deleted lines that the user asks for, and the user has not been told yet.
+    misses_beginning: bool,
     /// The user was warned that the file cannot be read.
     was_warned: bool,
     /// Why the previous read ended early.
@@ -253,6 +256,12 @@ impl LogReader {
             }
             reading.on_error(task_id, stream, error);
         }
+        if std::mem::take(&mut reading.misses_beginning) {
+            let name = stream.name();
+            tracing::warn!(
+                "log rotation has dropped the oldest lines of the {name} of {task_id}; to keep more, raise `agent.older_log_files` or `agent.log_file_mib`"
+            );
+        }
         if reading.cursor.as_mut().is_some_and(|cursor| std::mem::take(&mut cursor.has_gap)) {
             let name = stream.name();
             tracing::warn!(
@@ -385,8 +394,12 @@ impl Reading {
         let ReadRequest { agent, path, other, .. } = request;
         let cursor = match &mut self.cursor {
             Some(cursor) => cursor,
-            none => none
-                .insert(Cursor::since(rotated_files(agent, path, RotatedFiles::new()).await?, request.since)),
+            none => {
+                let KeptOutput { files, has_dropped_lines } = kept_output(agent, path).await?;
+                let cursor = Cursor::since(files, request.since);
+                self.misses_beginning = has_dropped_lines && !cursor.files.contains_key(&(cursor.number + 1));
+                none.insert(cursor)
+            }
         };
         let mut file_changes = 0;
         while self.unread.len() < MAX_READ_BYTES && file_changes < MAX_FILE_CHANGES {
@@ -438,13 +451,14 @@ impl Reading {
 
     /// Selects the file in which the last `count` lines begin, and their offset. Returns how many lines there are.
     async fn skip_to_tail(&mut self, agent: &HttpAgent, path: &str, count: usize) -> Result<usize, ApiError> {
-        let files = rotated_files(agent, path, RotatedFiles::new()).await?;
+        let KeptOutput { files, has_dropped_lines } = kept_output(agent, path).await?;
         let (mut number, mut left) = (0, count);
         loop {
             let tail = tail_of(agent, &numbered(path, number), left).await?;
             left -= tail.lines.min(left);
             if left == 0 || !files.contains_key(&(number + 1)) {
                 self.cursor = Some(Cursor::at(files, number, tail.offset));
+                self.misses_beginning = has_dropped_lines && left > 0;
                 return Ok(count - left);
             }
             number += 1;
@@ -475,6 +489,24 @@ fn is_away(error: &ApiError) -> bool {
 /// The path of the file with this number. The newest one has 0.
 fn numbered(path: &str, number: u32) -> String {
     if number == 0 { path.to_owned() } else { format!("{path}.{number}") }
+}
+
+/// What an agent has kept of a stream.
+struct KeptOutput {
+    files: RotatedFiles,
+    /// Whether rotation has deleted older files.
+    has_dropped_lines: bool,
+}
+
+async fn kept_output(agent: &HttpAgent, path: &str) -> Result<KeptOutput, ApiError> {
+    let listed = files_beside(agent, path).await?;
+    let marker = dropped_marker(path);
+    let has_dropped_lines = listed.iter().any(|file| file.path == marker);
+    let mut files = rotated_among(&listed, path);
+    if !files.is_empty() {
+        files = rotated_files(agent, path, files).await?;
+    }
+    Ok(KeptOutput { files, has_dropped_lines })
 }
 
 /// Lists the rotated files of this path, until a listing equals the one before it, at first `seen`. A listing during a

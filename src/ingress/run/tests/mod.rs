@@ -1,5 +1,6 @@
 //! Sends requests through an ingress on loopback.
 
+mod floods;
 mod replicas;
 mod support;
 
@@ -466,18 +467,4 @@ impl super::Listeners for Refusing {
     }
 
     fn close(&self, _: std::net::SocketAddr) {}
-}
-
-#[tokio::test]
-async fn only_a_trusted_proxy_gets_a_whole_window_for_each_of_its_requests() {
-    for (is_trusted, mebibytes) in [(false, 1), (true, 128)] {
-        let proxy = TestIngress::serving(&[], |config, _| {
-            config.trusted_proxies.extend(is_trusted.then(|| std::net::IpAddr::from([127, 0, 0, 1])));
-        })
-        .await;
-        let mut client = proxy.begin("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
-        // The head of a WINDOW_UPDATE for the connection.
-        read_until(&mut client, "\0\0\x04\x08\0\0\0\0\0").await;
-        assert_eq!(in_time(client.read_u32()).await.unwrap() + 65_535, mebibytes << 20);
-    }
 }

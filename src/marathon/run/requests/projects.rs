@@ -3,15 +3,19 @@
 use mesita_api::archives::pin_of;
 use mesita_api::marathon::{App, Done, MarathonError};
 use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
+use mesita_base::limits;
 use mesita_definitions::AppSpec;
 use mesita_messages::{Document, TypedResponse};
-use mesita_registry::core::RECORDS_PROJECTS;
+use mesita_registry::core::{RECORDS_PROJECTS, TAKES_LARGE_RELEASES};
 use mesita_state::{Command, Plan, State, project_group};
 use serde_json::{Value, json};
 
 use super::answer::{Answer, Proposal, RequestContext};
 use super::change::{Draft, bad_shape};
 use crate::core::{Input, PlannedRelease};
+
+/// Masters before [`TAKES_LARGE_RELEASES`] accept Raft messages of 8 MiB, and a release has each definition twice.
+const MAX_RELEASE_BYTES_OF_OLDER_MASTERS: usize = 3_900 << 10;
 
 pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Result<Answer, MarathonError> {
     let (view, now) = (context.core.view(), context.now.mono);
@@ -44,6 +48,7 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
                 matches!(&*change, ProjectChange::Apply(apply) if apply.services.len() > 1);
             let deployed_group = has_several_services.then(|| project_group(&name));
             let PlannedRelease { plan, mut receipt } = plan(&name, *change, &author, context)?;
+            check_size(&name, &plan, context.registry.version())?;
             if has_several_services {
                 receipt.warnings.extend(context.core.isolated_nodes_warning());
             }
@@ -60,6 +65,22 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
         }
     };
     Ok(Answer::Now(TypedResponse::ok(document)))
+}
+
+/// Rejects a release whose Raft entry the other masters would not accept. A project can grow beyond the limit of one
+/// request, because its services can be deployed separately.
+fn check_size(project: &str, plan: &Plan, registry_version: u32) -> Result<(), MarathonError> {
+    let definitions = plan.release.iter().flat_map(|new| &new.release.definitions);
+    let bytes: usize = definitions.map(|definition| definition.len()).sum();
+    if let Err(exceeded) = limits::RELEASE.check(bytes) {
+        return Err(MarathonError::BadRequest(format!("the project {project} {exceeded}")));
+    }
+    if registry_version < TAKES_LARGE_RELEASES && bytes > MAX_RELEASE_BYTES_OF_OLDER_MASTERS {
+        return Err(MarathonError::NotImplemented(format!(
+            "the definitions of {project} take {bytes} bytes, and some masters accept only {MAX_RELEASE_BYTES_OF_OLDER_MASTERS}; upgrade all masters first"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses a plan with an image that the masters should keep, but do not. No registry has it, either.
@@ -117,4 +138,38 @@ fn plan(
     }
     let deployment_id = mesita_base::rng::Rng::new(rand::random()).uuid().to_string();
     context.core.plan_request(context.state, name, &change, author, deployment_id, context.now.wall)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_state::{NewRelease, ReleaseRecord};
+
+    use super::*;
+
+    fn plan_of(bytes: usize) -> Plan {
+        let release = ReleaseRecord { definitions: vec![vec![0; bytes / 2]; 2], ..ReleaseRecord::default() };
+        Plan {
+            deployment_id: String::new(),
+            version: mesita_base::time::Timestamp::default(),
+            apps: Vec::new(),
+            removed: Vec::new(),
+            steps: Vec::new(),
+            force: false,
+            create: false,
+            group_changes: None,
+            release: Some(NewRelease { release, ..NewRelease::default() }),
+        }
+    }
+
+    #[test]
+    fn a_release_must_fit_into_the_raft_messages_of_all_masters() {
+        let check =
+            |bytes, version| check_size("shop", &plan_of(bytes), version).map_err(|error| error.to_string());
+        assert_eq!(check(3 << 20, TAKES_LARGE_RELEASES - 1), Ok(()));
+        assert!(check(5 << 20, TAKES_LARGE_RELEASES - 1).unwrap_err().contains("upgrade all masters"));
+        assert_eq!(check(limits::RELEASE.max, TAKES_LARGE_RELEASES), Ok(()));
+        assert!(
+            check(limits::RELEASE.max + 2, TAKES_LARGE_RELEASES).unwrap_err().contains("the limit is 16 MiB")
+        );
+    }
 }

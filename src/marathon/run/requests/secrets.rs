@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use mesita_api::marathon::{Done, MarathonError, SecretRequest};
 use mesita_api::secrets::SECRETS_PATH;
+use mesita_base::limits;
 use mesita_definitions::{AppSpec, needed_secrets};
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::COMPLETES_SERVICES;
-use mesita_state::{AppVersion, Command, MAX_SECRETS, SealedSecret, SecretChange};
+use mesita_state::{AppVersion, Command, SealedSecret, SecretChange};
 
 use super::answer::{Proposal, RequestContext};
 
@@ -55,11 +56,15 @@ fn store(
     match (secrets.get(&name).is_some(), is_new) {
         (true, true) => return Err(MarathonError::Exists(format!("the secret {name} exists already"))),
         (false, false) => return Err(no_secret(&name)),
-        (false, true) if secrets.count() >= MAX_SECRETS => {
-            let problem = format!("there are {MAX_SECRETS} secrets already; remove one first");
-            return Err(MarathonError::BadRequest(problem));
-        }
         _ => {}
+    }
+    let others = || secrets.iter().filter(|other| other.name != name);
+    let bytes = others().map(|other| other.sealed.len()).sum::<usize>() + sealed.len();
+    let grows = secrets.get(&name).is_none_or(|stored| stored.sealed.len() < sealed.len());
+    let has_room =
+        limits::SECRETS.check(others().count() + 1).and_then(|()| limits::SECRET_STORE.check(bytes));
+    if grows && let Err(exceeded) = has_room {
+        return Err(MarathonError::BadRequest(format!("with the secret {name}, the store {exceeded}")));
     }
     let created = Done::Created(format!("{SECRETS_PATH}/{name}"));
     let response = match is_new {
@@ -131,6 +136,23 @@ mod tests {
         let command = handle(context)?.command;
         state.apply(command, Timestamp::default());
         Ok(())
+    }
+
+    #[test]
+    fn a_full_store_rejects_growth_but_accepts_a_rotation() {
+        let state = &mut State::default();
+        let mut put = |name: &str, bytes: usize, is_new: bool| {
+            attempt(state, COMPLETES_SERVICES, |context| {
+                store(context, name.to_owned(), vec![1], vec![0; bytes], is_new)
+            })
+        };
+        assert_eq!(put("large", limits::SECRET_STORE.max - 10, true), Ok(()));
+        assert_eq!(put("small", 10, true), Ok(()));
+        assert_eq!(put("small", 10, false), Ok(()));
+        for rejected in [put("small", 11, false), put("new", 1, true)] {
+            let problem = rejected.unwrap_err().to_string();
+            assert!(problem.contains("the limit is 64 MiB") && problem.contains("secret rm"), "{problem}");
+        }
     }
 
     #[test]

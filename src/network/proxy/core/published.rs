@@ -8,8 +8,8 @@ use mesita_api::discovery::{Port, ProjectService};
 use super::backends::Destination;
 use super::effects::Effect;
 
-/// Maximum number of ports that the node publishes. Each needs a file descriptor. Further ones stay closed.
-const MAX_PUBLISHED_PORTS: usize = 1_024;
+/// Maximum number of ports that the node publishes.
+const MAX_PUBLISHED_PORTS: usize = mesita_base::limits::FORWARDED_PORTS.max;
 
 /// The published ports on which this node listens, and those that it leaves to tasks of this machine.
 #[derive(Debug, Default)]

@@ -83,6 +83,7 @@ impl Spawner {
         if let Some((first, rest)) = program.argv.split_first() {
             command.arg0(first).args(rest);
         }
+        mesita_os::open_files::restore_in(&mut command);
         child::limit_resources(&mut command, &program.rlimits).map_err(SpawnError::InvalidLimits)?;
         command.env_clear().envs(program.environment.iter().map(|(name, value)| (name, value)));
         let directory = OpenSandbox::open(Path::new(&program.sandbox))

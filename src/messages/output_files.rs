@@ -1,0 +1,11 @@
+//! The files through which an agent tells readers about the output of a task.
+
+/// The path of the empty file that exists once rotation has deleted a part of the output at `output`:
+/// `.stdout.dropped` for `stdout`.
+#[must_use]
+pub fn dropped_marker(output: &str) -> String {
+    match output.rsplit_once('/') {
+        Some((directory, name)) => format!("{directory}/.{name}.dropped"),
+        None => format!(".{output}.dropped"),
+    }
+}
