@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 . scripts/lib/program.sh
 choose_measured_program
 incomplete=()
-for bench in cluster embedding simulator consensus failover forwarding ingress scale services state compose projects volumes; do
+for bench in cluster embedding simulator consensus failover forwarding ingress scale services state compose large_project projects volumes; do
     cargo bench --locked --profile dist --bench "$bench" || incomplete+=("$bench")
 done
 benches/server.sh || incomplete+=(server)

@@ -6,6 +6,11 @@ pub(crate) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/c
 
 /// What a benchmark with this stack lacks on this machine.
 pub(crate) fn obstacle() -> Option<String> {
+    missing_compose().or_else(|| missing_image(&["postgres:15", "redis:7", "python:3.11"]))
+}
+
+/// Says so if Docker Compose v5 is missing.
+pub(crate) fn missing_compose() -> Option<String> {
     let version = Command::new("docker-compose").arg("version").output();
     let version = version.map(|said| String::from_utf8_lossy(&said.stdout).into_owned()).unwrap_or_default();
     // The build of conda-forge does not know its version, and the name may be a link to mesita.
@@ -14,7 +19,7 @@ pub(crate) fn obstacle() -> Option<String> {
     {
         return Some("Docker Compose v5 is not on PATH as docker-compose".to_owned());
     }
-    missing_image(&["postgres:15", "redis:7", "python:3.11"])
+    None
 }
 
 /// Names the first of these images that the engine lacks.

@@ -37,6 +37,12 @@ pub(crate) fn own_peak_size() -> f64 {
     read_size("/proc/self/status", "VmHWM:")
 }
 
+/// The largest resident size of a process so far, in KiB. `None` if it has exited.
+pub(crate) fn peak_size(pid: u32) -> Option<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB")?.trim().parse().ok())
+}
+
 fn read_size(path: &str, key: &str) -> f64 {
     let sums = std::fs::read_to_string(path).unwrap();
     let size = sums.lines().find_map(|line| line.strip_prefix(key)?.strip_suffix("kB"));
