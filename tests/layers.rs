@@ -17,6 +17,7 @@ const PURE: &[&str] = &[
     "base/future",
     "base/host",
     "base/id",
+    "base/limits",
     "base/nearest",
     "base/netlink",
     "base/planted",

@@ -39,7 +39,7 @@ pub fn main() -> ExitCode {
     // A launcher also runs inside tasks, whose limits are their own choice.
     let is_launcher = std::env::args_os().nth(1).is_some_and(|word| word == "launcher");
     if !is_launcher && let Err(exhaustion) = mesita_os::open_files::check_available(MIN_FREE_DESCRIPTORS) {
-        eprintln!("error: mesita {exhaustion}");
+        crate::output::say(&format!("error: mesita {exhaustion}"));
         return Exit::Error.into();
     }
     let program = routing::program();

@@ -5,9 +5,10 @@ use mesita_base::time::Timestamp;
 use prost::Message as _;
 
 use super::images::ImageChange;
-use super::replicated::{Command, Plan, steps_from_wire, steps_to_wire};
+use super::replicated::{Command, Plan};
 use super::reservations::ReservationChange;
 use super::secrets::SecretChange;
+use super::state_encoding::{steps_from_wire, steps_to_wire};
 use crate::DecodeError;
 
 impl Command {

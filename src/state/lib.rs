@@ -14,6 +14,7 @@ mod projects;
 mod replicated;
 mod reservations;
 mod secrets;
+mod state_encoding;
 
 pub use error::DecodeError;
 pub use groups::{GroupChanges, GroupRecords, GroupSnapshot, ReplacedGroup};

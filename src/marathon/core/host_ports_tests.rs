@@ -165,7 +165,8 @@ fn a_published_range_extends_the_launch_timeout() {
     let mut script = Script::new();
     script.put(&[with_range(1, 10_001..=11_100)]);
     script.subscribe();
-    let task = launch(&mut script, "big").remove(0).task_id.value;
+    script.launch_all();
+    let task = script.take_launches().remove(0);
     script.update(&task, mesita_api::v1::TaskState::TaskStarting);
     script.run_for(super::script_tests::seconds(1_399));
     assert_eq!(script.take_kills(), [""; 0]);
