@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use mesita_base::time::Timestamp;
-use mesita_state::{Deployment, Plan, ReleaseOrder, ReleaseRecord, State, project_group};
+use mesita_state::{Deployment, Plan, ReleaseOrder, ReleaseRecord, State};
 
-use super::grace::GraceTime;
 use super::monitoring::DEFAULT_TIMEOUT;
 use super::progress::Releases;
 
@@ -28,9 +27,7 @@ impl Releases {
         let locks: Vec<_> = deployments.filter(|one| one.affected().iter().any(is_touched)).collect();
         let releases =
             state.projects().get(project).map(|record| record.releases.as_slice()).unwrap_or_default();
-        let grace_time = |number: u64| {
-            self.grace_times.get(&(project_group(project), number)).map_or(Duration::ZERO, GraceTime::total)
-        };
+        let grace_time = |number: u64| self.grace_time(project, number);
         !locks.is_empty()
             && locks
                 .iter()

@@ -17,7 +17,7 @@ use super::containers::name_of;
 use super::grace::stopping_tasks_of_release;
 use super::history::{differences, recorded_services};
 use super::planning::ReleaseDraft;
-use super::progress::{OpenRelease, Releases};
+use super::progress::{OpenRelease, ReleaseProgress};
 use super::verdict::{app_failure, has_reached};
 use crate::ReleasesView;
 
@@ -72,7 +72,7 @@ impl ReleaseDraft<'_> {
     }
 }
 
-impl Releases {
+impl ReleaseProgress {
     /// Turns the verdict that the tasks of a release justify at this moment into the one that its monitoring allows.
     pub(super) fn monitored(
         &mut self,
@@ -90,7 +90,7 @@ impl Releases {
             was_ready: false,
             healthy_since: BTreeMap::new(),
         };
-        let clock = self.clocks.entry(release.key()).or_insert_with(new);
+        let clock = self.monitor.get_or_insert_with(new);
         let mut is_stable = true;
         for (id, period_ms) in &monitoring.periods_ms {
             if !has_reached(view, id, release.order.goal, now) {

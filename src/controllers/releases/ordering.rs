@@ -1,7 +1,7 @@
 //! Services of one release that wait for each other, because a port or data moves from one to another.
 //!
 //! - A service that gets a port waits by itself until the old instance of the other one has ended. If services wait for each
-//!   other's ports, [`Releases::free_swapped_ports`] ends their old instances first.
+//!   other's ports, [`ReleaseProgress::free_swapped_ports`] ends their old instances first.
 //! - Nothing keeps two services from mounting one volume, so [`ReleaseDraft::order_steps`] gives the service that gets the data
 //!   a later step of the deployment.
 //! - Any other cycle would wait for ever, so `order_steps` refuses it.
@@ -16,7 +16,7 @@ use mesita_state::{Action, project_group};
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
-use super::progress::{OpenRelease, Releases};
+use super::progress::{OpenRelease, ReleaseProgress};
 use crate::replicas::has_outdated_task;
 use crate::{AppsView, Command, Context, InstanceView, ReleasesView};
 
@@ -260,7 +260,7 @@ fn port_waits(view: &dyn ReleasesView, release: &OpenRelease) -> Vec<Wait> {
     waits
 }
 
-impl Releases {
+impl ReleaseProgress {
     /// Ends one old instance of each service in a cycle of services that wait for each other's ports.
     pub(super) fn free_swapped_ports(
         &mut self,
@@ -272,10 +272,10 @@ impl Releases {
         let waits = port_waits(view, release);
         let in_cycles: Vec<&Wait> = waits.iter().filter(|wait| cycle(wait, &waits).is_some()).collect();
         if in_cycles.is_empty() {
-            self.port_swaps.remove(&release.key());
+            self.port_swap_since = None;
             return;
         }
-        if now.since(*self.port_swaps.entry(release.key()).or_insert(now)) < PORT_SEARCH_TIME {
+        if now.since(*self.port_swap_since.get_or_insert(now)) < PORT_SEARCH_TIME {
             return;
         }
         for wait in in_cycles {

@@ -11,7 +11,7 @@ use mesita_base::time::{Mono, seconds_capped};
 use mesita_definitions::{AppSpec, ids};
 use mesita_state::ReleaseOrder;
 
-use super::progress::{OpenRelease, Releases};
+use super::progress::{OpenRelease, ReleaseProgress};
 use crate::replicas::{has_primary, primary_problem, replicas_of, role_of};
 use crate::{AppsView, ReleasesView};
 
@@ -49,7 +49,7 @@ pub(super) fn service_failure(app: &AppSpec, message: String) -> Verdict {
     Verdict::Failed(ReleaseFailure { service, container: None, is_dependency: false, cause, message })
 }
 
-impl Releases {
+impl ReleaseProgress {
     /// Turns the verdict on the tasks of a release into the one that the roles of its replicas allow.
     pub(super) fn with_primaries(
         &mut self,
@@ -61,7 +61,7 @@ impl Releases {
         // As with Docker Compose, the other goals do not wait for checks.
         let awaits_checks = matches!(release.order.goal, Goal::Healthy | Goal::Settled);
         if verdict != Some(Verdict::Succeeded) || !awaits_checks {
-            self.elections.remove(&release.key());
+            self.election = None;
             return verdict;
         }
         let started = release.order.started.iter().filter_map(|id| view.app(id));
@@ -71,7 +71,7 @@ impl Releases {
             return verdict;
         }
         let new = ElectionClock { healthy_since: now, elected_since: None };
-        let clock = self.elections.entry(release.key()).or_insert(new);
+        let clock = self.election.get_or_insert(new);
         for app in services.values() {
             let Some(problem) = primary_problem(view, app) else { continue };
             clock.elected_since = None;

@@ -1,38 +1,42 @@
-//! Follows the open releases until each has a verdict, and ends one-off tasks whose clients are gone.
+//! Follows each open release until it has a verdict.
 //!
-//! A *release* is one change of a project, and its *verdict* says that it has succeeded, has failed or is superseded.
-//! [`Releases::advance`] takes the verdict that the tasks justify through a row of gates. Each may hold a success back
-//! (`None`) or turn it into a failure: monitoring, the end of surplus replicas, the election of primaries, the end of
-//! renamed services, and pruning.
+//! A *release* is one change of a project. The registry records it with an *order*, which lists the apps that must start,
+//! stop or disappear. Its *verdict* is that it has succeeded, has failed, or is superseded by a later release.
 //!
-//! A *one-off task* is that of `mesita run`. Its client renews a lease, and the task ends when the lease does.
+//! After each change of an app, and at least every [`CHECK_INTERVAL`], the service framework runs a check:
+//! [`Releases::begin_check`], then [`Releases::advance`] for each release, then [`Releases::end_check`].
+//!
+//! [`ReleaseProgress::verdict`] starts with the verdict that the tasks justify, and passes it through the gates that the
+//! function lists. A gate can delay a success by returning `None`, or turn it into a failure. Once a verdict has passed all
+//! gates, [`Releases::end_release`] proposes it to the registry, together with a rollback if the release asks for one.
+//!
+//! [`ReleaseProgress`] exists only in the leader's memory. A new leader reads the open releases and restarts their timers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::jobs::JOB;
-use mesita_api::projects::{FailureCause, LEASE_SECONDS, ReleaseFailure, Verdict};
+use mesita_api::projects::{FailureCause, ReleaseFailure, Verdict};
 use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, ids};
-use mesita_state::{EndRelease, Plan, ProjectRecord, ReleaseOrder, ReleaseRecord, State, project_group};
+use mesita_state::{EndRelease, ReleaseOrder, ReleaseRecord, State, project_group};
 use serde_json::json;
 
-use super::containers::{is_create_only, is_one_off, scale_of};
 use super::grace::{GraceTime, stopping_tasks_of_release};
 use super::inputs::InputsVerdict;
 use super::monitoring::MonitorClock;
+use super::one_offs::OneOffLeases;
 use super::primaries::ElectionClock;
 use super::probation::Probation;
 use super::pruning::Pruning;
-use super::rollback::{RollbackCheck, RollbackStep, roll_back_failure};
+use super::rollback::{RollbackStep, roll_back_failure};
 use super::scale_in::RemovalClock;
 use super::verdict::task_verdict;
 use crate::command::Proposal;
-use crate::{AppsView, Context, ReleasesView, plan};
+use crate::{Context, ReleasesView};
 
-/// Interval at which the framework looks at unfinished work of projects even if nothing happens.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which the framework checks unfinished work of projects even if nothing happens.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The path of the group of a project, such as `/shop`, and the number of a release.
 type ReleaseKey = (String, u64);
@@ -49,32 +53,47 @@ pub struct OpenRelease {
     order_error: Option<String>,
 }
 
-/// The unfinished work of projects. Projects are named by the paths of their groups.
+/// What the leader knows about an open release in addition to its record. Each gate owns one of the timers.
+#[derive(Debug)]
+pub(super) struct ReleaseProgress {
+    release: Arc<OpenRelease>,
+    /// The time spent waiting for old instances to stop, which does not count against the timeout.
+    grace_time: Option<GraceTime>,
+    /// The crashes and run times of services that have no health check.
+    probation: Option<Probation>,
+    /// Since when services have been waiting for each other's ports.
+    pub(super) port_swap_since: Option<Mono>,
+    /// How long the monitored services have been healthy.
+    pub(super) monitor: Option<MonitorClock>,
+    /// The wait before the next surplus replica is removed.
+    pub(super) removal: Option<RemovalClock>,
+    /// The wait for replicas to elect a primary.
+    pub(super) election: Option<ElectionClock>,
+    /// Since when renamed services have been running alongside their healthy replacements.
+    pub(super) overlap_since: Option<Mono>,
+    rollback: RollbackState,
+}
+
+/// How far the automatic rollback of a release has come.
+#[derive(Debug)]
+enum RollbackState {
+    /// The release has not failed.
+    NotNeeded,
+    /// The agents were asked whether they still have the images and files of the earlier release. The failure stands, even
+    /// if the services recover in the meantime.
+    Checking { failure: ReleaseFailure, response: Option<InputsVerdict> },
+    /// The rollback was proposed with this release number. If another release gets the number first, the leader decides again.
+    Proposed(u64),
+}
+
+/// The unfinished work of all projects.
 #[derive(Debug, Default)]
 pub struct Releases {
-    /// The open releases, without those whose verdict the framework has proposed.
-    open: BTreeMap<ReleaseKey, Arc<OpenRelease>>,
-    /// The apps of one-off tasks, each with the end of its lease. `None` until the framework has looked at it.
-    one_offs: BTreeMap<String, Option<Mono>>,
+    /// The open releases, except those whose verdict has been proposed.
+    open: BTreeMap<ReleaseKey, ReleaseProgress>,
+    one_offs: OneOffLeases,
+    /// The requests to agents to remove unused containers, networks and volumes.
     pub(super) pruning: Pruning,
-    /// The clocks of the open releases that are monitored.
-    pub(super) clocks: BTreeMap<ReleaseKey, MonitorClock>,
-    /// The time for which each open release has waited for old instances.
-    pub(super) grace_times: BTreeMap<ReleaseKey, GraceTime>,
-    probations: BTreeMap<ReleaseKey, Probation>,
-    /// Since when the services that a release has yet to remove run beside healthy successors.
-    pub(super) overlaps: BTreeMap<ReleaseKey, Mono>,
-    /// The open releases that end surplus replicas.
-    pub(super) removals: BTreeMap<ReleaseKey, RemovalClock>,
-    /// The open releases that wait for primaries.
-    pub(super) elections: BTreeMap<ReleaseKey, ElectionClock>,
-    /// Since when services of a release wait for each other's ports.
-    pub(super) port_swaps: BTreeMap<ReleaseKey, Mono>,
-    /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
-    /// gets this number first, the framework decides again.
-    rollbacks: BTreeMap<ReleaseKey, u64>,
-    /// The failed releases for whose rollback the framework has asked the agents. A new leader asks again.
-    rollback_checks: BTreeMap<ReleaseKey, RollbackCheck>,
     needs_check: bool,
     next_check: Option<Mono>,
 }
@@ -110,8 +129,111 @@ impl OpenRelease {
     }
 
     /// The group of its project, and its number.
-    pub(super) fn key(&self) -> ReleaseKey {
+    fn key(&self) -> ReleaseKey {
         (project_group(&self.project), self.number)
+    }
+}
+
+impl ReleaseProgress {
+    fn new(release: Arc<OpenRelease>) -> Self {
+        Self {
+            release,
+            grace_time: None,
+            probation: None,
+            port_swap_since: None,
+            monitor: None,
+            removal: None,
+            election: None,
+            overlap_since: None,
+            rollback: RollbackState::NotNeeded,
+        }
+    }
+
+    /// The verdict on the release, or `None` if it has to wait.
+    fn verdict(
+        &mut self,
+        view: &dyn ReleasesView,
+        context: &mut Context,
+        pruning: &mut Pruning,
+    ) -> Option<Verdict> {
+        let (release, now) = (&*Arc::clone(&self.release), context.now);
+        if let Some(failure) = release.unreadable_order() {
+            return Some(Verdict::Failed(failure));
+        }
+        if let RollbackState::Checking { failure, .. } = &self.rollback {
+            // A rollback must not undo a release that has arrived during the check.
+            return Some(match task_verdict(view, release, &BTreeMap::new(), now) {
+                Some(Verdict::Superseded) => Verdict::Superseded,
+                _ => Verdict::Failed(failure.clone()),
+            });
+        }
+        let grace_time = self.grace_time.get_or_insert_with(|| GraceTime::new(now.mono));
+        grace_time.update(&stopping_tasks_of_release(view, release), now.mono);
+        // Have the tasks reached the goal? With a probation, they must also keep running for a minimum time.
+        let verdict = match &release.order.probation_ms {
+            Some(periods_ms) => {
+                let probation = self.probation.get_or_insert_with(|| Probation::new(view, release, now.mono));
+                probation.verdict(view, release, periods_ms, now)
+            }
+            None => task_verdict(view, release, &BTreeMap::new(), now),
+        };
+        if verdict.is_none() {
+            // Services that exchange their ports would otherwise wait for each other forever.
+            self.free_swapped_ports(view, context, release);
+        }
+        // Monitored services must stay healthy for their period, and become healthy before the timeout.
+        let verdict = self.monitored(view, release, verdict, now);
+        // Surplus replicas are removed one at a time.
+        let verdict = self.after_scale_in(view, context, release, verdict);
+        // Each service with `primary` must have exactly one.
+        let verdict = self.with_primaries(view, release, verdict, now.mono);
+        // Renamed services are removed once their replacements receive the traffic.
+        let verdict = self.after_removals(view, context, release, verdict);
+        // Finally, the agents remove the containers, networks and volumes that are no longer needed.
+        if verdict == Some(Verdict::Succeeded) && release.order.pruned.is_some() {
+            return pruning.prune_for(view, context, release);
+        }
+        verdict
+    }
+
+    /// Whether the release needs a decision, which it does not while its rollback is being recorded.
+    fn is_undecided(&self, state: &State) -> bool {
+        match self.rollback {
+            RollbackState::Proposed(number) => number < state.projects().next_number(&self.release.project),
+            RollbackState::NotNeeded | RollbackState::Checking { .. } => true,
+        }
+    }
+
+    /// When the probation is over, unless a task exits before that.
+    fn probation_end(&self) -> Option<Mono> {
+        self.probation.as_ref().filter(|_| matches!(self.rollback, RollbackState::NotNeeded))?.end
+    }
+
+    /// Takes the next step of the rollback after a failure. Returns false if there is no rollback, and then adds the reason
+    /// to the failure if the release asked for one.
+    fn roll_back(
+        &mut self,
+        view: &dyn ReleasesView,
+        context: &mut Context,
+        failure: &mut ReleaseFailure,
+    ) -> bool {
+        let response = match &self.rollback {
+            RollbackState::Checking { response: None, .. } => return true,
+            RollbackState::Checking { response, .. } => response.as_ref(),
+            RollbackState::NotNeeded | RollbackState::Proposed(_) => None,
+        };
+        self.rollback = match roll_back_failure(view, context, &self.release, failure, response) {
+            Ok(RollbackStep::Checking) => {
+                RollbackState::Checking { failure: failure.clone(), response: None }
+            }
+            Ok(RollbackStep::Proposed(number)) => RollbackState::Proposed(number),
+            Ok(RollbackStep::Unwanted) => return false,
+            Err(problem) => {
+                failure.message.push_str(&format!("; it is not rolled back: {problem}"));
+                return false;
+            }
+        };
+        true
     }
 }
 
@@ -126,43 +248,34 @@ impl Releases {
         self.next_check
     }
 
-    fn of_group<'a>(
-        &'a self,
-        group: &str,
-    ) -> impl DoubleEndedIterator<Item = &'a Arc<OpenRelease>> + use<'a> {
-        self.open.range((group.to_owned(), 0)..=(group.to_owned(), u64::MAX)).map(|(_, release)| release)
+    /// The time that the tasks of an app get to stop, if an open release overrides the app's own grace period.
+    pub fn stop_timeout_seconds(&self, app_id: &str) -> Option<u32> {
+        let concerns = |order: &&ReleaseOrder| {
+            [&order.started, &order.stopped, &order.removed].iter().any(|apps| apps.contains(app_id))
+        };
+        let group = ids::parent(app_id)?;
+        let of_project = self.open.range((group.to_owned(), 0)..=(group.to_owned(), u64::MAX));
+        of_project.map(|(_, progress)| &progress.release.order).rfind(concerns)?.stop_timeout_seconds
     }
 
-    /// The time that the tasks of an app get to end, if an open release overrides that of the app.
-    pub fn stop_timeout_seconds(&self, app_id: &str) -> Option<u32> {
-        let concerns = |release: &&Arc<OpenRelease>| {
-            let ReleaseOrder { started, stopped, removed, .. } = &release.order;
-            [started, stopped, removed].iter().any(|apps| apps.contains(app_id))
-        };
-        self.of_group(ids::parent(app_id)?).rfind(concerns)?.order.stop_timeout_seconds
+    /// How long an open release has waited for old instances to stop.
+    pub(super) fn grace_time(&self, project: &str, number: u64) -> Duration {
+        let progress = self.open.get(&(project_group(project), number));
+        progress.and_then(|progress| progress.grace_time.as_ref()).map_or(Duration::ZERO, GraceTime::total)
     }
 
     /// Notes a new definition of an app, or its removal.
     pub fn note_definition(&mut self, id: &str, before: Option<&AppSpec>, after: Option<&AppSpec>) {
-        // A job records the end of its task before it removes the app.
-        let own = after.filter(|app| !app.definition.labels.contains_key(JOB));
-        if own.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.one_off.is_some())) {
-            self.one_offs.entry(id.to_owned()).or_default();
-        } else {
-            self.one_offs.remove(id);
-        }
-        // Requests to `/v2` also leave containers without a use.
-        let before = before.filter(|app| app.kept.is_some() && !is_one_off(app));
-        let kept = after.filter(|app| app.kept.is_some()).map_or(0, scale_of);
-        // So does a rollback that keeps a container, whose name the failed successor still has.
-        let is_rollback = after.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.is_rollback));
-        let leaves_containers = before.is_some_and(|app| is_rollback || kept < scale_of(app));
-        if leaves_containers && let Some(group) = ids::parent(id) {
-            self.pruning.request(group);
-        }
+        self.one_offs.note_definition(id, after);
+        self.pruning.note_definition(id, before, after);
     }
 
-    /// Takes over the changes of the projects' records. Returns the releases that have opened.
+    /// Extends the lease of a one-off task, because its client is still running.
+    pub fn renew_lease(&mut self, app_id: &str, now: Mono) {
+        self.needs_check |= self.one_offs.renew(app_id, now);
+    }
+
+    /// Applies the changes in the records of projects. Returns the releases that have opened.
     pub fn on_state(&mut self, old: &State, new: &State) -> Vec<Arc<OpenRelease>> {
         let mut opened = Vec::new();
         for (group, before, after) in old.projects().by_group().changes(new.projects().by_group()) {
@@ -172,18 +285,10 @@ impl Releases {
                 let key = (group.clone(), release.number);
                 if release.verdict.is_some() {
                     self.open.remove(&key);
-                    self.clocks.remove(&key);
-                    self.overlaps.remove(&key);
-                    self.removals.remove(&key);
-                    self.elections.remove(&key);
-                    self.port_swaps.remove(&key);
-                    self.rollbacks.remove(&key);
-                    self.rollback_checks.remove(&key);
-                    self.grace_times.remove(&key);
                 } else if release.number > known {
                     let open = Arc::new(OpenRelease::read(&record.name, release));
                     opened.push(Arc::clone(&open));
-                    self.open.insert(key, open);
+                    self.open.insert(key, ReleaseProgress::new(open));
                 }
             }
             self.note_change();
@@ -191,90 +296,45 @@ impl Releases {
         opened
     }
 
-    /// The ids of the apps for whose start an open release waits.
+    /// The IDs of the apps whose start an open release is waiting for.
     pub fn awaited_apps(&self) -> impl Iterator<Item = &String> {
-        self.open.values().flat_map(|release| &release.order.started)
+        self.open.values().flat_map(|progress| &progress.release.order.started)
     }
 
-    /// Begins a check, if one is due. Each returned release needs [`Releases::advance`], and then [`Releases::end_check`] follows.
+    /// The open releases, except those whose rollback is being recorded.
+    pub fn undecided_releases(&self, state: &State) -> Vec<Arc<OpenRelease>> {
+        let undecided = self.open.values().filter(|progress| progress.is_undecided(state));
+        undecided.map(|progress| Arc::clone(&progress.release)).collect()
+    }
+
+    /// Starts a check if one is due, and returns the releases to pass to [`Releases::advance`].
     pub fn begin_check(&mut self, state: &State, now: Mono) -> Option<Vec<Arc<OpenRelease>>> {
         let is_due = std::mem::take(&mut self.needs_check) || self.next_check.is_some_and(|at| at <= now);
-        if !is_due {
-            return None;
-        }
-        let undecided = self.undecided_releases(state);
-        let kept = undecided.iter().filter_map(|release| self.probations.remove_entry(&release.key()));
-        self.probations = kept.collect();
-        Some(undecided)
+        is_due.then(|| self.undecided_releases(state))
     }
 
-    /// Proposes the verdict on a release if it is reached.
+    /// Proposes the verdict on a release if there is one.
     pub fn advance(&mut self, view: &dyn ReleasesView, context: &mut Context, release: &OpenRelease) {
-        let now = context.now;
-        if let Some(failure) = release.unreadable_order() {
-            return self.end_release(view, context, release, Verdict::Failed(failure));
-        }
-        if let Some(check) = self.rollback_checks.get(&release.key()) {
-            // A rollback must not undo a release that has come during the check.
-            let verdict = match task_verdict(view, release, &BTreeMap::new(), now) {
-                Some(Verdict::Superseded) => Verdict::Superseded,
-                _ => Verdict::Failed(check.failure.clone()),
-            };
-            return self.end_release(view, context, release, verdict);
-        }
-        let grace_time = self.grace_times.entry(release.key()).or_insert_with(|| GraceTime::new(now.mono));
-        grace_time.update(&stopping_tasks_of_release(view, release), now.mono);
-        let verdict = match &release.order.probation_ms {
-            Some(periods_ms) => {
-                let new = || Probation::new(view, release, now.mono);
-                self.probations
-                    .entry(release.key())
-                    .or_insert_with(new)
-                    .verdict(view, release, periods_ms, now)
-            }
-            None => task_verdict(view, release, &BTreeMap::new(), now),
-        };
-        if verdict.is_none() {
-            self.free_swapped_ports(view, context, release);
-        }
-        let verdict = self.monitored(view, release, verdict, now);
-        let verdict = self.after_scale_in(view, context, release, verdict);
-        let verdict = self.with_primaries(view, release, verdict, now.mono);
-        let verdict = match self.after_removals(view, context, release, verdict) {
-            Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
-                self.pruning.prune_for(view, context, release)
-            }
-            verdict => verdict,
-        };
-        if let Some(verdict) = verdict {
+        let Some(progress) = self.open.get_mut(&release.key()) else { return };
+        if let Some(verdict) = progress.verdict(view, context, &mut self.pruning) {
             self.end_release(view, context, release, verdict);
         }
     }
 
-    /// Does what projects wait for apart from their releases.
+    /// Does the work of projects that belongs to no release, and schedules the next check.
     pub fn end_check(&mut self, view: &dyn ReleasesView, context: &mut Context) {
         let now = context.now.mono;
         self.pruning.prune_requested(view, context, |group| self.open.keys().all(|(busy, _)| busy != group));
-        self.end_one_offs(view, context);
-        let mut deadlines: Vec<Mono> =
-            self.probations.values().filter_map(|probation| probation.end).collect();
-        deadlines.extend(self.pruning.next_attempt(now));
-        if !self.open.is_empty() || !self.one_offs.is_empty() {
-            deadlines.push(now.after(CHECK_INTERVAL));
-        }
-        self.next_check = deadlines.into_iter().min();
+        let is_awaited =
+            |id: &str| self.open.values().any(|progress| progress.release.order.started.contains(id));
+        self.one_offs.remove_finished(view, context, is_awaited);
+        let has_work = !self.open.is_empty() || !self.one_offs.is_empty();
+        let probation_ends = self.open.values().filter_map(ReleaseProgress::probation_end);
+        let others = [self.pruning.next_attempt(now), has_work.then(|| now.after(CHECK_INTERVAL))];
+        self.next_check = probation_ends.chain(others.into_iter().flatten()).min();
     }
 
-    /// The open releases, without those that wait for the record of their rollback.
-    pub fn undecided_releases(&self, state: &State) -> Vec<Arc<OpenRelease>> {
-        let is_undecided = |(key, release): &(&ReleaseKey, &Arc<OpenRelease>)| {
-            let next = state.projects().next_number(&release.project);
-            self.rollbacks.get(*key).is_none_or(|rollback| *rollback < next)
-        };
-        self.open.iter().filter(is_undecided).map(|(_, release)| Arc::clone(release)).collect()
-    }
-
-    /// Proposes the verdict on a release, with its rollback if it asks for one.
+    /// Proposes the verdict on a release. For a failure with a rollback, a single command records both.
     pub fn end_release(
         &mut self,
         view: &dyn ReleasesView,
@@ -282,95 +342,30 @@ impl Releases {
         release: &OpenRelease,
         mut verdict: Verdict,
     ) {
-        let OpenRelease { project, number, .. } = release;
-        let group = project_group(project);
-        // What stays on an agent says nothing against the new definitions.
+        let Some(progress) = self.open.get_mut(&release.key()) else { return };
+        // Leftovers that an agent cannot remove are no reason to undo the new definitions.
         if let Verdict::Failed(failure) = &mut verdict
             && failure.cause != FailureCause::NotRemoved
+            && progress.roll_back(view, context, failure)
         {
-            let checked = match self.rollback_checks.get(&release.key()) {
-                // The agents have not answered yet.
-                Some(RollbackCheck { verdict: None, .. }) => return,
-                Some(check) => check.verdict.as_ref(),
-                None => None,
-            };
-            match roll_back_failure(view, context, release, failure, checked) {
-                Ok(RollbackStep::Checking) => {
-                    let check = RollbackCheck { failure: failure.clone(), verdict: None };
-                    self.rollback_checks.insert(release.key(), check);
-                    return;
-                }
-                Ok(RollbackStep::Proposed(rollback)) => {
-                    self.rollbacks.insert((group, *number), rollback);
-                    return;
-                }
-                // The failure is recorded below.
-                Ok(RollbackStep::Unwanted) => {}
-                Err(problem) => failure.message.push_str(&format!("; it is not rolled back: {problem}")),
-            }
+            return;
         }
-        self.pruning.forget_release(&group, *number);
-        self.open.remove(&(group, *number));
+        let (group, number) = release.key();
+        self.pruning.forget_release(&group, number);
+        self.open.remove(&(group, number));
         let end =
-            EndRelease { project: project.clone(), number: *number, verdict: json!(verdict).to_string() };
+            EndRelease { project: release.project.clone(), number, verdict: json!(verdict).to_string() };
         context.propose(Proposal::EndRelease(end));
     }
 
-    /// Notes what the agents say about the rollback of a failed release. The next check acts on it.
+    /// Stores the agents' response about the images and files of a rollback. The next check acts on it.
     pub fn on_rollback_checked(&mut self, project: &str, release: u64, verdict: InputsVerdict) {
-        if let Some(check) = self.rollback_checks.get_mut(&(project_group(project), release)) {
-            check.verdict = Some(verdict);
+        let progress = self.open.get_mut(&(project_group(project), release));
+        if let Some(RollbackState::Checking { response, .. }) =
+            progress.map(|progress| &mut progress.rollback)
+        {
+            *response = Some(verdict);
             self.note_change();
         }
     }
-
-    /// The client of a one-off task still runs. A task that was deployed through `/v2` has a lease only from its first renewal,
-    /// because clients of earlier versions send none.
-    pub fn renew_lease(&mut self, app_id: &str, now: Mono) {
-        let end = now.after(Duration::from_secs(LEASE_SECONDS));
-        if self.one_offs.insert(app_id.to_owned(), Some(end)).is_none() {
-            self.note_change();
-        }
-    }
-
-    /// Removes the apps of one-off tasks that have ended, or whose clients have.
-    fn end_one_offs(&mut self, view: &dyn ReleasesView, context: &mut Context) {
-        let now = context.now;
-        let mut removed = Vec::new();
-        for id in self.one_offs.keys().cloned().collect::<Vec<_>>() {
-            if self.one_offs.get(&id) == Some(&None) {
-                self.renew_lease(&id, now.mono);
-            }
-            let Some(app) = view.app(&id) else { continue };
-            let Some(group) = ids::parent(&id) else { continue };
-            let one_off = app.kept.as_ref().and_then(|kept| kept.one_off.as_ref());
-            let has_client = one_off.is_none_or(|one_off| one_off.ends_with_client);
-            let is_abandoned = has_client && self.one_offs[&id].is_some_and(|end| end <= now.mono);
-            let has_run = !is_create_only(app)
-                && view.ended(&id).any(|status| Some(status.instance.version_ns) >= view.config_ns(&id));
-            let is_stopped = app.instances() == 0 && view.statuses(&id).next().is_none();
-            let is_awaited = self.of_group(group).any(|release| release.order.started.contains(&id));
-            // A client of `/v2` removes its app itself.
-            if is_abandoned || ((has_run || is_stopped) && !is_awaited && one_off.is_some()) {
-                removed.push(id);
-            }
-        }
-        for id in removed {
-            self.one_offs.remove(&id);
-            propose_removal(view, context, vec![id]);
-        }
-    }
-}
-
-/// Removes apps outside of the plan of a release.
-pub(super) fn propose_removal(view: &dyn ReleasesView, context: &mut Context, removed: Vec<String>) {
-    let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
-    let deployment_id = context.rng.uuid().to_string();
-    let plan =
-        Plan { deployment_id, version: context.now.wall, removed, steps, force: true, ..Plan::default() };
-    context.propose(Proposal::Put(Box::new(plan)));
-}
-
-pub(super) fn project_record<'a>(view: &'a dyn AppsView, group: &str) -> Option<&'a Arc<ProjectRecord>> {
-    view.state().projects().by_group().get(group)
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 use mesita_api::ApiError;
 use mesita_api::projects::{FailureCause, Leftovers, Prune, Pruned, ReleaseFailure, Verdict};
 use mesita_base::time::Mono;
+use mesita_definitions::{AppSpec, ids};
 use mesita_state::{Operation, project_group};
 
 use super::containers::{is_one_off, name_of, scale_of};
-use super::progress::{OpenRelease, Releases, project_record};
+use super::progress::{OpenRelease, Releases};
 use crate::command::Proposal;
 use crate::operations::{spared_volumes, takes_snapshot_in};
 use crate::{AppsView, Command, Context, ReleasesView};
@@ -50,8 +51,15 @@ struct Round {
 }
 
 impl Pruning {
-    pub(super) fn request(&mut self, group: &str) {
-        self.requested.insert(group.to_owned());
+    /// Requests a round if a change of an app leaves containers unused, which requests to `/v2` can also do.
+    pub(super) fn note_definition(&mut self, id: &str, before: Option<&AppSpec>, after: Option<&AppSpec>) {
+        let before = before.filter(|app| app.kept.is_some() && !is_one_off(app));
+        let kept = after.filter(|app| app.kept.is_some()).map_or(0, scale_of);
+        // If a rollback keeps a container, the failed replacement still has its name.
+        let is_rollback = after.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.is_rollback));
+        if before.is_some_and(|app| is_rollback || kept < scale_of(app)) {
+            self.requested.extend(ids::parent(id).map(str::to_owned));
+        }
     }
 
     pub(super) fn forget_release(&mut self, group: &str, number: u64) {
@@ -125,7 +133,8 @@ impl Pruning {
         release: Option<&OpenRelease>,
         now: Mono,
     ) -> u64 {
-        let agents = project_record(view, group).into_iter().flat_map(|record| &record.agent_ids);
+        let agents =
+            view.state().projects().by_group().get(group).into_iter().flat_map(|record| &record.agent_ids);
         let round = Round {
             group: group.to_owned(),
             release: release.map(|release| release.number),
@@ -172,7 +181,11 @@ impl Pruning {
             leftovers.all_volumes &= spared.is_empty();
             // The project has a record and the framework an id, because this agent has run its tasks.
             let request = Prune {
-                project: project_record(view, &round.group)
+                project: view
+                    .state()
+                    .projects()
+                    .by_group()
+                    .get(&round.group)
                     .map(|record| record.name.clone())
                     .unwrap_or_default(),
                 framework_id: view.state().framework_id().unwrap_or_default().to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! 1. [`ReleaseDraft::postpone_removals`] keeps the old service, with the label [`REMOVED_BY_RELEASE`]. The ingress then sends it
 //!    requests only while the new one has no ready instance.
-//! 2. When the release would succeed, [`Releases::after_removals`] removes the old service, and the verdict waits for its end.
+//! 2. When the release would succeed, [`ReleaseProgress::after_removals`] removes the old service, and the verdict waits for its end.
 //!
 //! After a failure the old service is an ordinary orphan that goes on serving, and a rollback only takes the label away.
 
@@ -18,7 +18,8 @@ use mesita_definitions::{AppSpec, contested_data_or_address};
 use super::containers::{name_of, service_id};
 use super::planning::ReleaseDraft;
 use super::ports::common_ports;
-use super::progress::{OpenRelease, Releases, propose_removal};
+use super::progress::{OpenRelease, ReleaseProgress};
+use super::removal::propose_removal;
 use super::routes::routes_of;
 use crate::operations::machine_loads;
 use crate::{AppsView, Context, ReleasesView};
@@ -120,7 +121,7 @@ pub(super) fn awaits_removal(view: &dyn AppsView, id: &str, release: &OpenReleas
     number.is_some_and(|number| number.parse() == Ok(release.number))
 }
 
-impl Releases {
+impl ReleaseProgress {
     /// Holds the success of a release back until it has removed the services that it has kept so far.
     pub(super) fn after_removals(
         &mut self,
@@ -133,12 +134,12 @@ impl Releases {
         let waiting = release.order.removed.iter().filter(|id| awaits_removal(view, id, release));
         let removed: Vec<String> = waiting.cloned().collect();
         if removed.is_empty() || verdict != Some(Verdict::Succeeded) {
-            self.overlaps.remove(&release.key());
+            self.overlap_since = None;
             return verdict;
         }
-        let since = *self.overlaps.entry(release.key()).or_insert(now.mono);
+        let since = *self.overlap_since.get_or_insert(now.mono);
         if now.mono.since(since) >= OVERLAP {
-            self.overlaps.remove(&release.key());
+            self.overlap_since = None;
             propose_removal(view, context, removed);
         }
         None

@@ -30,15 +30,6 @@ use crate::{Health, ReleasesView};
 /// The author of a rollback that the cluster has decided.
 const CLUSTER_AUTHOR: &str = "mesita";
 
-/// A failed release whose rollback waits for the agents to confirm its images and files.
-#[derive(Debug)]
-pub(super) struct RollbackCheck {
-    /// Why the release has failed. That stands, even if its services recover during the check.
-    pub(super) failure: ReleaseFailure,
-    /// `None` until the agents have answered.
-    pub(super) verdict: Option<InputsVerdict>,
-}
-
 /// What happens next to a failed release.
 #[derive(Debug)]
 pub(super) enum RollbackStep {

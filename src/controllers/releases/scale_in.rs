@@ -1,7 +1,7 @@
 //! Ends the replicas that a service no longer has: one at a time, and the primary last.
 //!
 //! 1. [`ReleaseDraft::postpone_surplus_replicas`] keeps them, with the label [`REMOVED_BY_RELEASE`].
-//! 2. When the other services of the release are ready, [`Releases::after_scale_in`] removes the next one. By then the `pre_stop`
+//! 2. When the other services of the release are ready, [`ReleaseProgress::after_scale_in`] removes the next one. By then the `pre_stop`
 //!    hook of a primary can hand its role only to a replica that stays.
 //!
 //! After a failure, the remaining ones run on until the next release.
@@ -18,7 +18,8 @@ use mesita_state::Operation;
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
 use super::primaries::{election_timeout, loses_majority, service_failure};
-use super::progress::{OpenRelease, Releases, propose_removal};
+use super::progress::{OpenRelease, ReleaseProgress};
+use super::removal::propose_removal;
 use super::renames::awaits_removal;
 use crate::replicas::{has_primary, is_primary, is_up, replicas_of};
 use crate::{AppsView, ClusterView, Context, ReleasesView};
@@ -72,7 +73,7 @@ fn has_pre_stop_hook(app: &AppSpec) -> bool {
     !app.policies.hooks.pre_stop.is_empty()
 }
 
-impl Releases {
+impl ReleaseProgress {
     /// Holds the success of a release back until it has removed its surplus replicas.
     pub(super) fn after_scale_in(
         &mut self,
@@ -86,25 +87,25 @@ impl Releases {
         let has_failed = verdict.is_some() && !is_ready;
         let next = if has_failed { None } else { next_surplus_replica(view, release) };
         let Some(next) = next else {
-            self.removals.remove(&release.key());
+            self.removal = None;
             return verdict;
         };
         // A replica that is down goes before the others are ready, because it would hold up their update.
         let is_too_early = !is_ready && !is_dispensable(view, next);
         if is_too_early || has_ending_replica(view, release) {
-            self.removals.remove(&release.key());
+            self.removal = None;
             return None;
         }
         let obstacle = removal_obstacle(view, next, release);
         let new = || RemovalClock { is_possible: obstacle.is_none(), since: now };
-        let clock = self.removals.entry(release.key()).or_insert_with(new);
+        let clock = self.removal.get_or_insert_with(new);
         if clock.is_possible != obstacle.is_none() {
             *clock = new();
         }
         let waited = now.since(clock.since);
         match obstacle {
             None if waited >= REMOVAL_DELAY => {
-                self.removals.remove(&release.key());
+                self.removal = None;
                 propose_removal(view, context, vec![next.id().to_owned()]);
                 None
             }
