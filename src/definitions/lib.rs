@@ -1,6 +1,7 @@
 //! The definitions of apps, pods and groups: their canonical form, their rules, and their parsed form ([`AppSpec`]).
 
 mod apps;
+mod behavior;
 mod canonical;
 mod check;
 mod check_tasks;
@@ -40,6 +41,7 @@ mod virtual_addresses;
 mod wrong_types;
 
 pub use apps::Apps;
+pub use behavior::Behavior;
 pub use canonical::{ReadError, UnknownKeys, read};
 pub use check::check;
 pub use coexist::{

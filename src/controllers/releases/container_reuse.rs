@@ -1,13 +1,13 @@
 //! Decides whether a new definition of a service can use its existing containers, and what then happens to its tasks.
 //!
-//! As with Docker Compose, a container outlives its task, and the next task starts it again. `Apply::stops_first` marks a
-//! request of `mesita compose`, which restarts nothing for a change of the reserved resources.
+//! As with Docker Compose, a container outlives its task, and the next task starts it again. Unlike `deploy`,
+//! `mesita compose` restarts nothing for a change of the reserved resources.
 
 use mesita_api::deploy_policy::DEPLOY_POLICY;
 use mesita_api::marathon::App;
-use mesita_api::projects::{Apply, ServiceAction};
+use mesita_api::projects::ServiceAction;
 use mesita_api::task_labels::DEPENDS_ON;
-use mesita_definitions::{AppSpec, CLUSTER_ONLY_LABELS};
+use mesita_definitions::{AppSpec, Behavior, CLUSTER_ONLY_LABELS};
 
 use super::containers::scale_of;
 
@@ -28,12 +28,15 @@ pub(super) fn action_in_same_containers(
     stored: &AppSpec,
     app: &App,
     is_down: bool,
-    apply: &Apply,
+    behavior: Behavior,
 ) -> ServiceAction {
     let before = &stored.definition;
     if app.instances > 0 && is_down {
         ServiceAction::Start
-    } else if !apply.stops_first && app.instances > 0 && (before.cpus, before.mem) != (app.cpus, app.mem) {
+    } else if behavior == Behavior::Deploy
+        && app.instances > 0
+        && (before.cpus, before.mem) != (app.cpus, app.mem)
+    {
         // Only a new task has other resources.
         ServiceAction::Restart
     } else if scale_of(stored) != app.instances {

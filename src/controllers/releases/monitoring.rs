@@ -11,7 +11,7 @@ use std::time::Duration;
 use mesita_api::projects::{Apply, FailureCause, Monitoring, ReleaseFailure, ServiceAction, Verdict};
 use mesita_api::releases::DEFAULT_MONITOR_PERIOD;
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::{AppSpec, DeployClock};
+use mesita_definitions::{AppSpec, Behavior, DeployClock};
 
 use super::containers::name_of;
 use super::grace::stopping_tasks_of_release;
@@ -40,8 +40,8 @@ impl ReleaseDraft<'_> {
         let mut services = self.services();
         services.retain(|app| self.order.started.contains(app.id()));
         let one_wants_rollback = services.iter().any(|app| app.policies.wants_rollback == Some(true));
-        // `stops_first` marks a request of `mesita compose`. Docker Compose ignores `update_config`, from which the labels come.
-        let reads_labels = !apply.stops_first;
+        // Docker Compose ignores `update_config`, from which the labels come.
+        let reads_labels = self.behavior == Behavior::Deploy;
         let rolls_back = apply.rolls_back || (reads_labels && one_wants_rollback);
         // A release that repeats a failed one changes nothing, but its services have not proved themselves either.
         let last = self.state.projects().last_success(self.project);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::marathon::MarathonError;
-use mesita_definitions::{AppSpec, contested_data_or_address, ids, needed_apps, shared_data};
+use mesita_definitions::{AppSpec, Behavior, contested_data_or_address, ids, needed_apps, shared_data};
 use mesita_state::{Action, project_group};
 
 use super::containers::name_of;
@@ -65,14 +65,10 @@ fn cycle<'a>(first: &'a Wait, waits: &'a [Wait]) -> Option<Vec<&'a Wait>> {
 }
 
 impl ReleaseDraft<'_> {
-    /// Adds to the steps of a deployment what moving data needs. With `allows_sharing`, as in Docker Compose, it needs nothing.
-    pub(super) fn order_steps(
-        &mut self,
-        steps: Vec<Vec<Action>>,
-        allows_sharing: bool,
-    ) -> Result<Vec<Vec<Action>>, MarathonError> {
+    /// Adds to the steps of a deployment what moving data needs. Docker Compose lets services share the data instead.
+    pub(super) fn order_steps(&mut self, steps: Vec<Vec<Action>>) -> Result<Vec<Vec<Action>>, MarathonError> {
         let mut waits = self.waits();
-        waits.retain(|wait| !allows_sharing || !matches!(wait.cause, WaitCause::Data(_)));
+        waits.retain(|wait| self.behavior == Behavior::Deploy || !matches!(wait.cause, WaitCause::Data(_)));
         if waits.iter().all(|wait| wait.cause == WaitCause::Dependency) {
             return Ok(steps);
         }

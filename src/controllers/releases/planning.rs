@@ -5,8 +5,7 @@
 //! achieve. Both requests of clients and automatic rollbacks are planned here.
 //!
 //! Containers outlive their tasks, as with Docker Compose. The label [`KeptContainer`] describes them, and a new `hash` in
-//! it makes the agent create new ones. `Apply::stops_first` marks a request of `mesita compose`, which behaves as Docker
-//! Compose does.
+//! it makes the agent create new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use mesita_api::projects::{
 use mesita_api::task_labels::{ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
-use mesita_definitions::{AppSpec, Apps, check_change, ids};
+use mesita_definitions::{AppSpec, Apps, Behavior, check_change, ids};
 use mesita_state::{
     Action, AppVersion, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder, ReleaseRecord,
     State, new_version, project_group,
@@ -51,6 +50,7 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) view: &'a dyn ReleasesView,
     pub(super) state: &'a State,
     pub(super) project: &'a str,
+    pub(super) behavior: Behavior,
     now: Timestamp,
     pub(super) version_ns: i64,
     /// All apps before the change.
@@ -101,6 +101,7 @@ pub fn plan_release(
         view,
         state,
         project,
+        behavior: Behavior::of_request(change),
         now,
         version_ns,
         before: apps.clone(),
@@ -129,8 +130,7 @@ pub fn plan_release(
     draft.assign_routes()?;
     draft.check_ports()?;
     draft.warn_of_left_volumes();
-    let acts_as_compose = matches!(change, ProjectChange::Apply(apply) if apply.stops_first);
-    draft.finish(deployment_id, acts_as_compose)
+    draft.finish(deployment_id)
 }
 
 impl ReleaseDraft<'_> {
@@ -241,7 +241,10 @@ impl ReleaseDraft<'_> {
         // Docker Compose leaves the services alone that the user has not selected.
         self.restart_followers(
             replaced,
-            if apply.stops_first { Followers::Selected } else { Followers::All },
+            match self.behavior {
+                Behavior::Compose => Followers::Selected,
+                Behavior::Deploy => Followers::All,
+            },
         );
         self.order.monitoring = self.monitoring(apply);
         self.order.probation_ms = self.probation_ms(apply);
@@ -303,7 +306,7 @@ impl ReleaseDraft<'_> {
             if is_recreated && service.renews_volumes {
                 kept.volumes_generation = self.new_volumes_generation();
             } else if stored.is_none() && service.one_off.is_none() {
-                kept.volumes_generation = self.volumes_generation_of_absent(&app.id, apply.stops_first);
+                kept.volumes_generation = self.volumes_generation_of_absent(&app.id);
             }
         }
         let mut relaunches_some = false;
@@ -318,7 +321,7 @@ impl ReleaseDraft<'_> {
             Some(_) if is_recreated => ServiceAction::Recreate,
             Some(stored) => {
                 let is_down = !relaunches_some && self.is_down(stored, service.stays_completed);
-                action_in_same_containers(stored, &app, is_down, apply)
+                action_in_same_containers(stored, &app, is_down, self.behavior)
             }
         };
         self.describe_start(&mut kept, action, service, apply);
@@ -347,7 +350,7 @@ impl ReleaseDraft<'_> {
         if action == ServiceAction::Keep {
             return;
         }
-        kept.stops_first = apply.stops_first;
+        self.behavior.record_in(kept);
         kept.is_rollback = self.order.operation == Operation::Rollback;
         // Agents replace the containers that Docker Compose created before this time, so round it up.
         let next_second = self.now.nanos() / 1_000_000_000 + 1;
@@ -476,11 +479,7 @@ impl ReleaseDraft<'_> {
     }
 
     /// The steps of the deployment that removes these apps, and changes the others.
-    fn steps(
-        &mut self,
-        removed: &[String],
-        acts_as_compose: bool,
-    ) -> Result<Vec<Vec<Action>>, MarathonError> {
+    fn steps(&mut self, removed: &[String]) -> Result<Vec<Vec<Action>>, MarathonError> {
         let kind = |version: &AppVersion| {
             let has_tasks = self.apps.get(&version.id).is_some_and(|app| app.instances() > 0);
             let is_replaced = version.last_config_change_ns == self.version_ns && has_tasks;
@@ -501,15 +500,11 @@ impl ReleaseDraft<'_> {
         }
         ending.extend_from_slice(removed);
         let steps = plan(&self.apps, self.state.groups().created(), &kinds, &ending);
-        self.order_steps(steps, acts_as_compose)
+        self.order_steps(steps)
     }
 
     /// Checks that the apps fit together, and turns the draft into the plan and the receipt.
-    fn finish(
-        mut self,
-        deployment_id: String,
-        acts_as_compose: bool,
-    ) -> Result<PlannedRelease, MarathonError> {
+    fn finish(mut self, deployment_id: String) -> Result<PlannedRelease, MarathonError> {
         let groups = self.state.groups().created();
         let changed = self.versions.keys().map(String::as_str);
         check_change(&self.apps, groups, changed, std::iter::empty()).map_err(MarathonError::Invalid)?;
@@ -517,11 +512,11 @@ impl ReleaseDraft<'_> {
         let number = self.state.projects().next_number(self.project);
         let definitions = self.restorable_definitions();
         let mut postponed = self.postpone_surplus_replicas(number);
-        if !acts_as_compose {
+        if self.behavior == Behavior::Deploy {
             postponed.extend(self.postpone_removals(number));
         }
         let removed: Vec<String> = self.order.removed.difference(&postponed).cloned().collect();
-        let steps = self.steps(&removed, acts_as_compose)?;
+        let steps = self.steps(&removed)?;
         let release = ReleaseRecord {
             number,
             time_ns: self.now.nanos(),

@@ -12,7 +12,7 @@ use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{Selection, ServiceAction};
 use mesita_api::v1::TaskState;
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, Behavior};
 use mesita_state::{Operation, State};
 
 use super::containers::{container_name, is_create_only, name_of, scale_of};
@@ -74,14 +74,13 @@ impl ReleaseDraft<'_> {
                 self.actions.insert(name, ServiceAction::Keep);
                 continue;
             };
-            let kept = app.kept.as_deref().cloned();
-            let kept = kept.map(|kept| KeptContainer {
-                stopped_scale: None,
-                is_create_only: false,
-                stops_first: true,
-                restarts_in_parallel: operation == Operation::Restart,
-                ..kept
-            });
+            let mut kept = app.kept.as_deref().cloned();
+            if let Some(kept) = &mut kept {
+                kept.stopped_scale = None;
+                kept.is_create_only = false;
+                kept.restarts_in_parallel = operation == Operation::Restart;
+                Behavior::Compose.record_in(kept);
+            }
             self.put(App { instances: scale_of(&app), ..app.definition.clone() }, kept, action);
         }
     }
@@ -141,13 +140,13 @@ impl ReleaseDraft<'_> {
 
     /// The generation of the unnamed volumes for a service that has no app. After `mesita stop`, each command finds the volumes
     /// again. After another removal, `mesita compose` begins with empty ones, as Docker Compose does.
-    pub(super) fn volumes_generation_of_absent(&self, id: &str, acts_as_compose: bool) -> u64 {
+    pub(super) fn volumes_generation_of_absent(&self, id: &str) -> u64 {
         let generation = |app: &AppSpec| app.kept.as_ref().map_or(0, |kept| kept.volumes_generation);
         let stopped = removed_services(self.state, self.project).readable;
         if let Some(app) = stopped.iter().find(|app| app.id() == id) {
             return generation(app);
         }
-        if acts_as_compose {
+        if self.behavior == Behavior::Compose {
             return self.new_volumes_generation();
         }
         for release in self.state.projects().restorable(self.project).rev() {

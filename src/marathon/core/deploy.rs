@@ -11,7 +11,7 @@ use mesita_api::v1::TaskState;
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now};
 use mesita_controllers::{Health, has_outdated_task, held_instances, is_held_by_plan};
-use mesita_definitions::{AppSpec, KillSelection};
+use mesita_definitions::{AppSpec, Behavior, KillSelection};
 use mesita_state::Instance;
 
 use super::app_state::AppState;
@@ -327,7 +327,7 @@ impl Services {
             // No new instance can start, so each old one is still needed.
             return UpgradeLimits { min_healthy: usize::MAX, max_running: usize::MAX };
         }
-        if target.app.kept.as_ref().is_some_and(|kept| kept.stops_first) {
+        if target.app.behavior() == Some(Behavior::Compose) {
             return UpgradeLimits { min_healthy: 0, max_running: target.app.instances() };
         }
         let ends_first = target.app.replica.is_some()

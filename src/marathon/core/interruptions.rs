@@ -6,7 +6,7 @@ use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::forwarding::ProxyAbility;
 use mesita_api::task_labels::SERVICE;
 use mesita_controllers::{AppsView as _, contested_port};
-use mesita_definitions::{AppSpec, contested_data, shared_address};
+use mesita_definitions::{AppSpec, Behavior, contested_data, shared_address};
 use mesita_state::Plan;
 
 use super::departures::unbound_host_path;
@@ -83,7 +83,7 @@ impl Services {
         let (_, running) = self.instances_of(new.id()).find(|(_, status)| !status.is_over())?;
         let old = running.app.as_deref()?;
         // A laptop and `mesita compose` stop first as Docker Compose does. Replicas with an identity take turns.
-        let acts_as_compose = new.kept.as_ref().is_some_and(|kept| kept.stops_first);
+        let acts_as_compose = new.behavior() == Some(Behavior::Compose);
         let is_expected = acts_as_compose || !self.nodes.have_names() && !new.starts_first();
         if is_expected || new.instances() == 0 || new.replica.is_some() {
             return None;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use mesita_api::agent_names::machine_name;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_controllers::{AgentAvailability, KnownAgent, Nodes, Scale};
-use mesita_definitions::{AppSpec, Constraint, Operator};
+use mesita_definitions::{AppSpec, Behavior, Constraint, Operator};
 use mesita_messages::architectures::{Processor, listed};
 use mesita_registry::core::{AgentEntry, Deactivation, Standing, State};
 use mesita_state::Images;
@@ -53,7 +53,7 @@ pub(super) fn with_placement(
     stored: &Arc<AppSpec>,
     has_one_node: bool,
 ) -> Arc<AppSpec> {
-    let acts_as_compose = has_one_node && stored.kept.as_ref().is_some_and(|kept| kept.stops_first);
+    let acts_as_compose = has_one_node && stored.behavior() == Some(Behavior::Compose);
     let places = stored.deploy.places() && nodes.have_names() && !acts_as_compose;
     let of_platform = platform_constraints(nodes, images, stored);
     if !places && of_platform.is_empty() {

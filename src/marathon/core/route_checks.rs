@@ -11,8 +11,8 @@ use mesita_api::ingress::labels::BackendPort;
 use mesita_base::address::host_port;
 use mesita_base::id::{FrameworkId, TaskId};
 use mesita_base::time::Mono;
-use mesita_definitions::AppSpec;
 use mesita_definitions::routes::RequestedRoutes;
+use mesita_definitions::{AppSpec, Behavior};
 
 use super::attempt::Attempt;
 use super::health::{MAX_STARTUP_PROBE_PERIOD, MIN_PROBE_INTERVAL, STARTUP_PROBE_INTERVAL};
@@ -51,7 +51,7 @@ impl Services {
         let replaced =
             definitions.served.as_ref().or(before).filter(|old| old.config_ns < definitions.config_ns);
         // `mesita compose` waits for no more than Docker Compose does.
-        let is_release = new.kept.as_ref().is_some_and(|kept| !kept.stops_first);
+        let is_release = new.behavior() == Some(Behavior::Deploy);
         // A secondary gets no requests, so it need not listen.
         let has_primary = new.replica.as_ref().is_some_and(|replica| replica.has_primary);
         let is_checked = is_release && !has_primary && self.nodes.have_names();

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use mesita_base::backoff::Backoff;
 use mesita_base::time::Mono;
-use mesita_definitions::{AppSpec, shared_data};
+use mesita_definitions::{AppSpec, Behavior, shared_data};
 use mesita_state::Instance;
 
 use super::definitions::Version;
@@ -124,7 +124,8 @@ impl Services {
         }
         let current = self.app(id)?;
         // The update would end such an instance at once, or start the same container.
-        let is_needless = current.kept.as_ref().is_none_or(|kept| kept.stops_first || kept.is_create_only)
+        let is_needless = current.behavior() != Some(Behavior::Deploy)
+            || current.kept.as_ref().is_some_and(|kept| kept.is_create_only)
             || has_same_hash(&served.app, current);
         let is_due = state.has_met_release
             && matches!(state.turn, Turn::Served(_))
