@@ -77,6 +77,14 @@ impl CheckedPort {
     }
 }
 
+/// Gives `portIndex: 0` to each network check that specifies no port, as Marathon does. Load balancers find the check of a
+/// port by this field. Definitions that earlier versions stored do not have it, so parsing adds it, too.
+pub fn add_default_port_indexes(checks: &mut [HealthCheck]) {
+    for check in checks.iter_mut().filter(|check| check.protocol != "COMMAND" && check.port.is_none()) {
+        check.port_index.get_or_insert(0);
+    }
+}
+
 impl HealthCheckSpec {
     pub(super) fn new(check: &HealthCheck, settings: Option<&HealthSettings>) -> Self {
         let path = || check.path.clone();

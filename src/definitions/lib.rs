@@ -54,7 +54,9 @@ pub use deploy_clock::{DeployClock, StoppingTasks};
 pub use error::{DependencyError, FileError, NameError};
 pub use group_documents::GroupDocument;
 pub use groups::{Group, Groups, ids_below, is_in_group, role_of_group, shared_ids_below};
-pub use health_checks::{CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec, HealthProbe};
+pub use health_checks::{
+    CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec, HealthProbe, add_default_port_indexes,
+};
 pub use labels::{CLUSTER_ONLY_LABELS, Dependency, DependencyCondition, RestartPolicy};
 pub use merge::merge;
 pub use patterns::Pattern;

@@ -145,7 +145,8 @@ impl AppSpec {
 
     /// Parses a valid definition.
     #[must_use]
-    pub fn new(app: App) -> Self {
+    pub fn new(mut app: App) -> Self {
+        super::add_default_port_indexes(&mut app.health_checks);
         let AppLabels { restart, mut depends_on, health, kept } = AppLabels::of(&app);
         let default_reservation = super::default_reservation::of(&app, kept.as_deref());
         let mut resources = amounts(app.cpus, app.mem, app.disk, app.gpus).without(&default_reservation);

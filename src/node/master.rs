@@ -397,6 +397,7 @@ fn start_services(
         check_secret: |_, _| Ok(()),
     };
     let (registry, clock, keys) = (registry.clone(), Arc::clone(clock), environment.secret_keys.clone());
+    let address = listen::advertised_api(environment.config.advertise.as_ref(), address);
     mesita_marathon::run::Handle::start(jobs, registry, master, clock, prober, address, keys)
 }
 

@@ -1,6 +1,6 @@
 //! The handle through which other modules call the service framework.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Starts the service framework. `address` is where this node answers `/v2`. `secret_keys` decrypt the secrets of
+    /// Starts the service framework. `address` is the `host:port` at which clients reach `/v2` on this node. `secret_keys` decrypt the secrets of
     /// apps.
     #[must_use]
     pub fn start(
@@ -86,12 +86,11 @@ impl Handle {
         master: MasterHandles,
         clock: Arc<SystemClock>,
         prober: Prober,
-        address: SocketAddr,
+        address: String,
         secret_keys: SecretKeys,
     ) -> Arc<Self> {
         let (requests, queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let shutdown = jobs.shutdown();
-        let address = address.to_string();
         // There is one directory.
         let (readiness, readiness_requests) = mpsc::channel(1);
         let secrets =

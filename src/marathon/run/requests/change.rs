@@ -408,7 +408,7 @@ fn rollback(state: &State, id: &str, version: &Value) -> Result<App, MarathonErr
     let entry = state.apps().get(id).ok_or_else(|| not_found(id))?;
     let found = version_of(entry, text).ok_or_else(|| no_version(id, text))?;
     // This fails only if the stored data is damaged.
-    serde_json::from_slice(&found.definition).map_err(|error| {
+    AppSpec::decode(&found.definition).map(|spec| spec.definition).map_err(|error| {
         MarathonError::Unavailable(format!("version {text} of {id} cannot be read: {error}"))
     })
 }
@@ -449,7 +449,8 @@ fn read(body: &Map<String, Value>, stored: Option<&App>) -> Result<App, Marathon
     body.shift_remove("version");
     let value =
         stored.map_or_else(|| Value::Object(body.clone()), |stored| mesita_definitions::merge(stored, &body));
-    let app = mesita_definitions::read(&value, UnknownKeys::Ignore).map_err(unread)?;
+    let mut app = mesita_definitions::read(&value, UnknownKeys::Ignore).map_err(unread)?;
+    mesita_definitions::add_default_port_indexes(&mut app.health_checks);
     super::validation::check_app(&app)?;
     Ok(app)
 }

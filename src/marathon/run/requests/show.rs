@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::jobs::Time;
-use mesita_api::marathon::{Embed, MarathonError, TaskAddress};
+use mesita_api::marathon::{Embed, HealthCheck, MarathonError, TaskAddress};
 use mesita_api::tasks::is_terminal;
 use mesita_api::v1::CheckStatusInfo;
 use mesita_base::time::Timestamp;
@@ -65,11 +65,25 @@ fn pod_as_app(pod: Definition) -> Definition {
     app
 }
 
+/// Adds the default `portIndex` to health checks that an earlier version stored without it.
+fn show_port_indexes(stored: &mut Value) {
+    // A damaged definition is shown as it is.
+    let Ok(mut checks) = serde_json::from_value::<Vec<HealthCheck>>(stored.clone()) else { return };
+    mesita_definitions::add_default_port_indexes(&mut checks);
+    for (shown, check) in stored.as_array_mut().into_iter().flatten().zip(checks) {
+        if let (Some(shown), Some(index)) = (shown.as_object_mut(), check.port_index) {
+            shown.insert("portIndex".to_owned(), index.into());
+        }
+    }
+}
+
 /// Returns the stored definition of an app, with its version.
 pub(super) fn definition(version: &AppVersion) -> Definition {
     let mut app = stored(version);
     if version.is_pod() {
         app = pod_as_app(app);
+    } else if let Some(checks) = app.0.get_mut("healthChecks") {
+        show_port_indexes(checks);
     }
     app.0.shift_remove("generatedPorts");
     app.set("version", stamp(version.version_ns));
