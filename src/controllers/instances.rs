@@ -103,6 +103,13 @@ pub(crate) fn exit_code(end: &InstanceEnd) -> i32 {
 }
 
 impl InstanceView<'_> {
+    /// Whether a rollback can leave the instance running. A new leader has not checked its health yet, so unknown health
+    /// counts; the deployment still waits for the result.
+    #[must_use]
+    pub fn is_working(&self) -> bool {
+        self.keeps_running && self.health != Health::Unhealthy && self.instance.started_ns.is_some()
+    }
+
     /// Whether a stop would lose its work, because it does not start again.
     pub(crate) fn is_one_off(&self) -> bool {
         self.app.is_some_and(|app| app.definition.labels.contains_key(ONE_OFF))

@@ -365,6 +365,7 @@ pub(super) fn plan(
         force: true,
         create: false,
         release: None,
+        kept_tasks: BTreeMap::new(),
         group_changes: None,
     }
 }

@@ -4,6 +4,7 @@ use mesita_api::service as wire;
 use mesita_base::time::Timestamp;
 use prost::Message as _;
 
+use super::extensions::CommandExtension;
 use super::images::ImageChange;
 use super::replicated::{Command, Plan};
 use super::reservations::ReservationChange;
@@ -15,25 +16,20 @@ impl Command {
     /// Protobuf bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        self.clone().into_wire().encode_to_vec()
+        let mut extension = CommandExtension::default();
+        let mut bytes = self.clone().into_wire(&mut extension).encode_to_vec();
+        bytes.extend(extension.encode_to_vec());
+        bytes
     }
 
-    fn into_wire(self) -> wire::Command {
+    fn into_wire(self, extension: &mut CommandExtension) -> wire::Command {
         use wire::command::Command as Wire;
 
         let command = match self {
-            Self::WithOwners(owners, command) => return wire::Command { owners, ..command.into_wire() },
-            Self::Put(plan) => Wire::PutPlan(wire::PutPlan {
-                deployment_id: plan.deployment_id,
-                version_ns: plan.version.nanos(),
-                apps: plan.apps,
-                removed: plan.removed,
-                steps: steps_to_wire(&plan.steps),
-                force: plan.force,
-                create: plan.create,
-                group_changes: plan.group_changes,
-                release: plan.release,
-            }),
+            Self::WithOwners(owners, command) => {
+                return wire::Command { owners, ..command.into_wire(extension) };
+            }
+            Self::Put(plan) => Wire::PutPlan(plan_to_wire(*plan, extension)),
             Self::Step { deployment_id, step } => {
                 Wire::DeploymentStep(wire::DeploymentStep { deployment_id, step })
             }
@@ -80,19 +76,9 @@ impl Command {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::command::Command as Wire;
 
-        let message = wire::Command::decode(bytes)?;
+        let (message, extension) = (wire::Command::decode(bytes)?, CommandExtension::decode(bytes)?);
         let command = match message.command.ok_or(DecodeError::LaterVersion)? {
-            Wire::PutPlan(put) => Self::Put(Box::new(Plan {
-                deployment_id: put.deployment_id,
-                version: Timestamp::from_nanos(put.version_ns),
-                apps: put.apps,
-                removed: put.removed,
-                steps: steps_from_wire(put.steps),
-                force: put.force,
-                create: put.create,
-                group_changes: put.group_changes,
-                release: put.release,
-            })),
+            Wire::PutPlan(put) => Self::Put(Box::new(plan_from_wire(put, extension))),
             Wire::EndRelease(end) => Self::EndRelease(end),
             Wire::UpdateJob(update) => Self::Job(Box::new(update)),
             Wire::UpdateOperations(update) => Self::Operations(Box::new(update)),
@@ -128,5 +114,41 @@ impl Command {
         } else {
             Self::WithOwners(message.owners, Box::new(command))
         })
+    }
+}
+
+fn plan_to_wire(mut plan: Plan, extension: &mut CommandExtension) -> wire::PutPlan {
+    match &mut plan.release {
+        Some(release) => release.kept_tasks = plan.kept_tasks,
+        None => extension.kept_tasks = plan.kept_tasks,
+    }
+    wire::PutPlan {
+        deployment_id: plan.deployment_id,
+        version_ns: plan.version.nanos(),
+        apps: plan.apps,
+        removed: plan.removed,
+        steps: steps_to_wire(&plan.steps),
+        force: plan.force,
+        create: plan.create,
+        group_changes: plan.group_changes,
+        release: plan.release,
+    }
+}
+
+fn plan_from_wire(mut put: wire::PutPlan, extension: CommandExtension) -> Plan {
+    Plan {
+        kept_tasks: put
+            .release
+            .as_mut()
+            .map_or(extension.kept_tasks, |new| std::mem::take(&mut new.kept_tasks)),
+        deployment_id: put.deployment_id,
+        version: Timestamp::from_nanos(put.version_ns),
+        apps: put.apps,
+        removed: put.removed,
+        steps: steps_from_wire(put.steps),
+        force: put.force,
+        create: put.create,
+        group_changes: put.group_changes,
+        release: put.release,
     }
 }

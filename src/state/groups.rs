@@ -381,6 +381,7 @@ mod tests {
             force: true,
             create: false,
             release: None,
+            kept_tasks: BTreeMap::new(),
             group_changes: Some(groups),
         };
         assert_eq!(state.apply(Command::Put(Box::new(plan)), at(version)), Reply::Done);

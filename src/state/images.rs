@@ -260,6 +260,7 @@ mod tests {
             force: false,
             create: false,
             release: None,
+            kept_tasks: BTreeMap::new(),
             group_changes: None,
         };
         state.apply(Command::Put(Box::new(plan)), Timestamp::default());

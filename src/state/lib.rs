@@ -5,6 +5,7 @@
 
 mod command_encoding;
 mod error;
+mod extensions;
 mod groups;
 mod images;
 pub mod jobs;

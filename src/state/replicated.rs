@@ -1,7 +1,7 @@
 //! The replicated state of the service framework, and the commands that change it. Both treat app definitions as
 //! opaque bytes, so masters never compare floats.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::service as wire;
@@ -121,6 +121,9 @@ pub struct Plan {
     /// The release of a project that the plan carries out. Only masters that know version 11 of the registry's commands
     /// understand this.
     pub release: Option<NewRelease>,
+    /// The tasks that already run the plan's definitions, by instance ID. They get the version of the plan, so they are not
+    /// replaced. Masters understand this since version 12 if the plan has a release, and otherwise since version 14.
+    pub kept_tasks: BTreeMap<String, String>,
 }
 
 /// One replicated command of the service framework.
@@ -459,8 +462,8 @@ impl State {
             }
             None => Vec::new(),
         };
+        plan.kept_tasks.iter().for_each(|(id, task_id)| self.keep_task(id, task_id, plan.version));
         if let Some(release) = plan.release {
-            release.kept_tasks.iter().for_each(|(id, task_id)| self.keep_task(id, task_id, plan.version));
             self.projects.add_release(release, self.instances.values().map(AsRef::as_ref));
         }
         let removed = plan.removed.iter().filter_map(|id| self.apps.remove(id)).collect();

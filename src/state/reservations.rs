@@ -230,6 +230,7 @@ mod tests {
             force: false,
             create: false,
             release: None,
+            kept_tasks: std::collections::BTreeMap::new(),
             group_changes: None,
         };
         let mut state = State::default();

@@ -540,7 +540,8 @@ impl ReleaseDraft<'_> {
             force: true,
             create: false,
             group_changes: Some(GroupChanges::default()),
-            release: Some(NewRelease { project: self.project.to_owned(), release, ends: None, kept_tasks }),
+            release: Some(NewRelease { project: self.project.to_owned(), release, ..NewRelease::default() }),
+            kept_tasks,
         };
         // The replicas of a service have the same findings.
         let mut seen = BTreeSet::new();

@@ -24,8 +24,8 @@ use super::inputs::{InputsVerdict, restored_image, restored_services};
 use super::planning::{Followers, PlannedRelease, ReleaseDraft, plan_release};
 use super::progress::OpenRelease;
 use crate::Context;
+use crate::ReleasesView;
 use crate::command::{Command, Proposal, RollbackInputs};
-use crate::{Health, ReleasesView};
 
 /// The author of a rollback that the cluster has decided.
 const CLUSTER_AUTHOR: &str = "mesita";
@@ -149,11 +149,7 @@ impl<'a> ReleaseDraft<'a> {
         };
         let before = self.survivors.len();
         for status in self.view.statuses(recorded.id()) {
-            // A new leader has not checked the health yet. The verdict on the rollback waits for that.
-            let is_sound = status.keeps_running
-                && status.health != Health::Unhealthy
-                && status.instance.started_ns.is_some();
-            if is_sound && status.app.map(essence) == Some(essence(recorded)) {
+            if status.is_working() && status.app.map(essence) == Some(essence(recorded)) {
                 self.survivors.push(Arc::clone(status.instance));
             }
         }

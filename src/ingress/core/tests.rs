@@ -91,6 +91,7 @@ fn plan_without_changes() -> mesita_state::Plan {
         create: false,
         group_changes: None,
         release: None,
+        kept_tasks: BTreeMap::new(),
     }
 }
 

@@ -61,6 +61,7 @@ fn put(script: &mut Script, pod: &Value) {
         force: false,
         create: true,
         release: None,
+        kept_tasks: std::collections::BTreeMap::new(),
         group_changes: None,
     })));
 }

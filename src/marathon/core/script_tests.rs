@@ -205,6 +205,7 @@ impl Script {
             force: true,
             create: false,
             release: None,
+            kept_tasks: BTreeMap::new(),
             group_changes: None,
         }
     }
@@ -220,6 +221,7 @@ impl Script {
             force: true,
             create: false,
             release: None,
+            kept_tasks: BTreeMap::new(),
             group_changes: None,
         };
         self.apply(Command::Put(Box::new(plan)));

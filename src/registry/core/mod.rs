@@ -66,3 +66,5 @@ pub const SHARES_LAYERS: u32 = 13;
 pub const RECORDS_DIGESTS: u32 = 14;
 /// The first version whose masters replicate large releases, and keep fewer versions of large apps.
 pub const TAKES_LARGE_RELEASES: u32 = 14;
+/// The first version in which a deployment of `/v2` can keep the instances that already run its definitions.
+pub const KEEPS_INSTANCES: u32 = 14;

@@ -376,6 +376,7 @@ fn with_volumes(version: u32, attributes: &[v1::Attribute]) -> State {
         force: false,
         create: false,
         release: None,
+        kept_tasks: std::collections::BTreeMap::new(),
         group_changes: None,
     };
     apply(&mut state, Change::Service(mesita_state::Command::Put(Box::new(plan))));

@@ -64,6 +64,7 @@ impl DataWorld {
             force: true,
             create: false,
             release: None,
+            kept_tasks: std::collections::BTreeMap::new(),
             group_changes: None,
         };
         self.record(Change::Service(Command::Put(Box::new(plan))));

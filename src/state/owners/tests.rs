@@ -52,6 +52,7 @@ fn plan(apps: &[Value], removed: &[&str]) -> Box<Plan> {
         create: false,
         group_changes: None,
         release: None,
+        kept_tasks: std::collections::BTreeMap::new(),
     })
 }
 

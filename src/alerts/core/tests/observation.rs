@@ -190,6 +190,7 @@ fn ended_apps() -> State {
         create: true,
         group_changes: None,
         release: None,
+        kept_tasks: std::collections::BTreeMap::new(),
     };
     let end = Some(InstanceEnd { succeeded: true, ..InstanceEnd::default() });
     let instance = Instance { app_id: "/done".to_owned(), end, ..Instance::default() };

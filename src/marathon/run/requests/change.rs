@@ -9,23 +9,16 @@ use mesita_base::time::Timestamp;
 use mesita_definitions::{
     AppSpec, Apps, Group, Groups, ReadError, UnknownKeys, check_change, ids, needed_apps,
 };
-use mesita_registry::core::COMPLETES_SERVICES;
-use mesita_state::{AppEntry, AppVersion, Command, FIRST_START, GroupChanges, Plan, State, new_version};
+use mesita_registry::core::{COMPLETES_SERVICES, KEEPS_INSTANCES};
+use mesita_state::{
+    AppEntry, AppVersion, Command, FIRST_START, GroupChanges, Instance, Plan, State, new_version,
+};
 use serde_json::{Map, Value};
 
 use super::answer::{ChangeReply, Proposal, RequestContext, not_found};
+use super::difference::{Difference, instances_to_keep};
 use super::{pods, show};
 use crate::core::{Services, plan};
-
-/// How a definition differs from the stored one with the same id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Difference {
-    None,
-    /// Only the number of instances differs.
-    Instances,
-    /// There is no stored definition, or anything else differs.
-    Configuration,
-}
 
 /// Collects the parts of a change. It shares all apps and groups with the framework and the registry, except those that
 /// it changes.
@@ -38,6 +31,10 @@ pub(super) struct Draft<'a> {
     pub(super) groups: Cow<'a, Groups>,
     /// Whether every master understands changes of groups.
     has_group_records: bool,
+    /// Whether every master understands [`Plan::kept_tasks`].
+    keeps_instances: bool,
+    /// The instances that already run the new definitions, by app ID.
+    kept: BTreeMap<String, Vec<&'a Instance>>,
     version: i64,
     /// The action for each changed app, by app id.
     actions: BTreeMap<String, &'static str>,
@@ -58,6 +55,8 @@ impl<'a> Draft<'a> {
             apps,
             groups: Cow::Borrowed(state.groups().created()),
             has_group_records: registry.version() >= COMPLETES_SERVICES,
+            keeps_instances: registry.version() >= KEEPS_INSTANCES,
+            kept: BTreeMap::new(),
             version: millis.max(newest + 1_000_000),
             actions: BTreeMap::new(),
             versions: Vec::new(),
@@ -109,31 +108,16 @@ impl<'a> Draft<'a> {
 
     /// Creates an app, or replaces the one with the same id.
     pub(super) fn put(&mut self, app: App) -> Result<(), MarathonError> {
-        let difference = match self.apps.get(&app.id).map(|stored| &stored.definition) {
-            Some(stored) if is_same(stored, &app) => Difference::None,
-            Some(stored) if is_same(&App { instances: app.instances, ..stored.clone() }, &app) => {
-                Difference::Instances
-            }
-            _ => Difference::Configuration,
-        };
         let definition = serde_json::to_vec(&app);
-        self.put_definition(AppSpec::new(app), definition, difference)
+        self.put_definition(AppSpec::new(app), definition)
     }
 
     /// Creates a pod, or replaces the one with the same id.
     pub(super) fn put_pod(&mut self, pod: Pod) -> Result<(), MarathonError> {
-        let stored = self.apps.get(&pod.id).and_then(|stored| stored.pod.as_ref());
-        let difference = match stored.map(|stored| &stored.definition) {
-            Some(stored) if *stored == pod => Difference::None,
-            Some(stored) if Pod { scaling: pod.scaling.clone(), ..stored.clone() } == pod => {
-                Difference::Instances
-            }
-            _ => Difference::Configuration,
-        };
         let definition = serde_json::to_vec(&pod);
         let spec = AppSpec::of_pod(pod)
             .map_err(|error| MarathonError::BadRequest(format!("the pod cannot be run: {error}")))?;
-        self.put_definition(spec, definition, difference)
+        self.put_definition(spec, definition)
     }
 
     /// Puts an earlier version of an app or a pod in place again.
@@ -154,7 +138,6 @@ impl<'a> Draft<'a> {
         &mut self,
         spec: AppSpec,
         definition: serde_json::Result<Vec<u8>>,
-        difference: Difference,
     ) -> Result<(), MarathonError> {
         let (id, version) = (spec.id().to_owned(), self.version);
         let entry = self.state.apps().get(&id);
@@ -162,6 +145,12 @@ impl<'a> Draft<'a> {
             && is_pod != spec.pod.is_some()
         {
             return Err(pods::other_kind(&id, is_pod));
+        }
+        let difference =
+            self.apps.get(&id).map_or(Difference::Configuration, |old| Difference::between(old, &spec));
+        if let Some(entry) = entry.filter(|_| difference == Difference::Configuration && self.keeps_instances)
+        {
+            self.kept.insert(id.clone(), instances_to_keep(self.core, entry, &spec));
         }
         let (action, config) = match (entry, difference) {
             (Some(_), Difference::None) => return Ok(()),
@@ -199,6 +188,7 @@ impl<'a> Draft<'a> {
         if self.apps.get(id).is_none_or(|app| app.instances() == 0) {
             return;
         }
+        self.kept.remove(id);
         match self.versions.iter_mut().find(|version| version.id == id) {
             Some(changed) => {
                 changed.last_config_change_ns = self.version;
@@ -212,7 +202,8 @@ impl<'a> Draft<'a> {
     /// the network of another one has none after the end of that one's container.
     fn restart_followers(&mut self) {
         let replaced = self.versions.iter().filter(|version| version.last_config_change_ns == self.version);
-        let replaced = replaced.filter(|version| !self.only_runs_again(version));
+        let replaced =
+            replaced.filter(|version| !self.only_runs_again(version) && !self.keeps_all(&version.id));
         let mut open: Vec<String> = replaced.map(|version| version.id.clone()).collect();
         let mut restarted: BTreeSet<String> = open.iter().cloned().collect();
         while let Some(id) = open.pop() {
@@ -224,6 +215,12 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+    }
+
+    /// Whether an app has all its instances already, and the change keeps them.
+    fn keeps_all(&self, id: &str) -> bool {
+        let kept = self.kept.get(id).map_or(0, Vec::len);
+        self.apps.get(id).is_some_and(|app| kept >= app.instances().max(1))
     }
 
     /// Whether an unchanged app had completed its work, and only does it once more. No other app misses its old tasks.
@@ -296,6 +293,7 @@ impl<'a> Draft<'a> {
         let steps = plan(&self.apps, &self.groups, &self.actions, &self.removed);
         let deployment_id = mesita_base::rng::Rng::new(rand::random()).uuid().to_string();
         let version = Timestamp::from_nanos(self.version);
+        let kept = self.kept.into_values().flatten();
         let plan = Plan {
             deployment_id: deployment_id.clone(),
             version,
@@ -309,6 +307,7 @@ impl<'a> Draft<'a> {
             ),
             group_changes: self.has_group_records.then_some(group_changes),
             release: None,
+            kept_tasks: kept.map(|one| (one.instance_id.clone(), one.task_id.clone())).collect(),
         };
         let command = Command::Put(Box::new(plan));
         Ok(Proposal { command, deployment_id, kill: Vec::new(), version, reply })
@@ -320,15 +319,6 @@ pub(super) fn default_role<'a>(body: &'a Map<String, Value>, groups: &Groups) ->
     let id = body.get("id").and_then(Value::as_str).unwrap_or_default();
     let has_role = body.get("role").is_some_and(|role| !role.is_null());
     mesita_definitions::role_of_group(id, groups).filter(|_| !has_role)
-}
-
-/// Whether two definitions are equivalent. Earlier versions of mesita did not store which service ports were
-/// generated; that matters only if the app requires its service ports as host ports.
-fn is_same(stored: &App, app: &App) -> bool {
-    if app.require_ports {
-        return stored == app;
-    }
-    *stored == App { generated_ports: stored.generated_ports.clone(), ..app.clone() }
 }
 
 /// Handles POST, PUT and PATCH of one or more apps as one deployment.
@@ -486,7 +476,7 @@ pub(super) fn unreadable(context: RequestContext<'_>, id: &str) -> MarathonError
 mod tests {
     use mesita_base::time::Now;
     use mesita_registry::core::State as RegistryState;
-    use mesita_state::{Instance, InstanceEnd};
+    use mesita_state::InstanceEnd;
     use serde_json::json;
 
     use super::*;
@@ -516,6 +506,7 @@ mod tests {
             force: false,
             create: false,
             release: None,
+            kept_tasks: BTreeMap::new(),
             group_changes: None,
         };
         state.apply(Command::Put(Box::new(plan)), Timestamp::default());

@@ -141,6 +141,7 @@ mod tests {
             force: false,
             create: false,
             release: None,
+            kept_tasks: std::collections::BTreeMap::new(),
             group_changes: None,
         }
     }

@@ -4,6 +4,7 @@ mod addresses;
 mod answer;
 mod cancel;
 mod change;
+mod difference;
 mod events;
 mod group_views;
 mod groups;

@@ -1,0 +1,17 @@
+//! Fields that commands and snapshots have gained since 0.3.0.
+//!
+//! `mesita` exports the generated messages, so a new field there would break users' struct literals. Protobuf allows appending
+//! fields to an encoded message, and a decoder skips those it does not know. So these fields are encoded after the generated
+//! message, and decoded from the same bytes. Their tags start at 100, above all tags in `service.proto`.
+
+use std::collections::BTreeMap;
+
+use prost::Message;
+
+/// The additional fields of `mesita.service.Command`. Since version 14 of the registry's commands.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct CommandExtension {
+    /// [`Plan::kept_tasks`](crate::Plan::kept_tasks) of a plan without a release.
+    #[prost(btree_map = "string, string", tag = "100")]
+    pub(super) kept_tasks: BTreeMap<String, String>,
+}
