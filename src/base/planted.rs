@@ -79,11 +79,15 @@ pub enum Bug {
     ExpireAnyBackup,
     /// A release does not record the digests of its images, so each node resolves their tags.
     ForgetDigest,
+    /// An update stops old instances without holding their room.
+    GiveAwayRoom,
+    /// An update stops an old instance to make room, although its plan says that it waits.
+    StopForRoom,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 37] = [
         Self::AnswerBeforeSync,
         Self::VoteTwice,
         Self::ApplyTwice,
@@ -119,6 +123,8 @@ impl Bug {
         Self::RestoreReadVolumes,
         Self::ExpireAnyBackup,
         Self::ForgetDigest,
+        Self::GiveAwayRoom,
+        Self::StopForRoom,
     ];
 }
 

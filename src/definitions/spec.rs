@@ -302,11 +302,16 @@ impl AppSpec {
     /// The part of an agent's or an offer's resources that the tasks may use (`acceptedResourceRoles`).
     #[must_use]
     pub fn usable_resources(&self, resources: &Resources) -> Resources {
-        let accepted = AcceptedReservations {
+        resources.open_to(&self.role, self.accepted_reservations())
+    }
+
+    /// Which reservations the resources of the tasks may have.
+    #[must_use]
+    pub fn accepted_reservations(&self) -> AcceptedReservations {
+        AcceptedReservations {
             unreserved: self.accepts_unreserved(),
             own_role: self.accepts_role(self.role.as_str()),
-        };
-        resources.open_to(&self.role, accepted)
+        }
     }
 
     /// Whether the tasks may use resources without a reservation.

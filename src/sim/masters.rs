@@ -18,8 +18,8 @@ use mesita_consensus::core as consensus;
 use mesita_marathon::core::{self as service, Services};
 use mesita_master::core::{self as master, ConnId, LinkId, Master, ReplyId};
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, MasterEntry, RECORDS_PROJECTS, Reply, State,
-    VERSION,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, HOLDS_CAPACITY, MasterEntry, RECORDS_PROJECTS,
+    Reply, State, VERSION,
 };
 use slog::{Discard, Logger, o};
 
@@ -343,6 +343,7 @@ impl Process {
             self.next_change(now);
             let Some(term) = &mut self.term else { break };
             let (mut from_master, mut from_services) = (Vec::new(), Vec::new());
+            term.master.follow_holds(&self.state);
             term.master.settle(now, &mut from_master);
             term.services.settle(now, &mut from_services);
             term.master.sanity_check();
@@ -376,6 +377,7 @@ impl Process {
                 term.services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
                 term.services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
                 term.services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
+                term.services.set_hold_records(self.state.version() >= HOLDS_CAPACITY);
                 term.services.handle(*input, now, &mut effects);
                 self.perform_services(effects, now, out);
             }
@@ -487,6 +489,7 @@ impl Process {
         services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
         services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
         services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
+        services.set_hold_records(self.state.version() >= HOLDS_CAPACITY);
         let (seen, calls) = (self.state.clone(), CallQueue::default());
         self.term = Some(Term { number, serial, master, services, seen, stream: None, calls });
         out.push(Output::Leads { term: number });

@@ -29,6 +29,10 @@ impl Command {
             Self::WithOwners(owners, command) => {
                 return wire::Command { owners, ..command.into_wire(extension) };
             }
+            Self::HoldCapacity(holds) => {
+                extension.capacity_holds = holds;
+                return wire::Command::default();
+            }
             Self::Put(plan) => Wire::PutPlan(plan_to_wire(*plan, extension)),
             Self::Step { deployment_id, step } => {
                 Wire::DeploymentStep(wire::DeploymentStep { deployment_id, step })
@@ -77,6 +81,9 @@ impl Command {
         use wire::command::Command as Wire;
 
         let (message, extension) = (wire::Command::decode(bytes)?, CommandExtension::decode(bytes)?);
+        if !extension.capacity_holds.is_empty() {
+            return Ok(Self::HoldCapacity(extension.capacity_holds));
+        }
         let command = match message.command.ok_or(DecodeError::LaterVersion)? {
             Wire::PutPlan(put) => Self::Put(Box::new(plan_from_wire(put, extension))),
             Wire::EndRelease(end) => Self::EndRelease(end),

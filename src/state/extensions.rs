@@ -8,10 +8,22 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
+use crate::CapacityHold;
+
 /// The additional fields of `mesita.service.Command`. Since version 14 of the registry's commands.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct CommandExtension {
     /// [`Plan::kept_tasks`](crate::Plan::kept_tasks) of a plan without a release.
     #[prost(btree_map = "string, string", tag = "100")]
     pub(super) kept_tasks: BTreeMap<String, String>,
+    /// [`Command::HoldCapacity`](crate::Command::HoldCapacity), if the generated message has no command.
+    #[prost(message, repeated, tag = "101")]
+    pub(super) capacity_holds: Vec<CapacityHold>,
+}
+
+/// The additional fields of `mesita.service.State`.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct StateExtension {
+    #[prost(message, repeated, tag = "100")]
+    pub(super) capacity_holds: Vec<CapacityHold>,
 }

@@ -3,6 +3,7 @@
 //! The state holds the versions of apps, their instances and deployments, and the records of projects, jobs, operations,
 //! images, secrets and owners. `mesita_registry` replicates it, and `mesita_definitions` says which apps are valid.
 
+mod capacity;
 mod command_encoding;
 mod error;
 mod extensions;
@@ -17,6 +18,7 @@ mod reservations;
 mod secrets;
 mod state_encoding;
 
+pub use capacity::{CapacityHold, CapacityHolds, UnusedHold};
 pub use error::DecodeError;
 pub use groups::{GroupChanges, GroupRecords, GroupSnapshot, ReplacedGroup};
 pub use images::{ImageChange, Images, ImagesInUse, MAX_IMAGES, StoredImage};

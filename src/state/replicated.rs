@@ -9,6 +9,7 @@ use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
 pub use wire::{Action, AppVersion, Attribute, Failure, Instance, InstanceEnd, VolumeLocation};
 
+use super::capacity::{CapacityHold, CapacityHolds};
 use super::groups::{GroupChanges, GroupRecords, ReplacedApp, ReplacedGroup};
 use super::images::{ImageChange, Images};
 use super::jobs::{JobUpdate, Jobs};
@@ -185,6 +186,8 @@ pub enum Command {
     Images(ImageChange),
     /// The reservations of instances with persistent volumes change.
     Reservations(ReservationChange),
+    /// Adds, changes or removes at least one capacity hold. Since version 14 of the registry's commands.
+    HoldCapacity(Vec<CapacityHold>),
     /// A command, and the owners to record if it succeeds. Since version 12 of the registry's commands.
     WithOwners(Vec<wire::Ownership>, Box<Command>),
     /// The master has assigned an id to the framework.
@@ -226,6 +229,7 @@ pub struct State {
     pub(super) jobs: Jobs,
     pub(super) operations: Operations,
     pub(super) owners: Owners,
+    pub(super) capacity: CapacityHolds,
 }
 
 impl State {
@@ -295,6 +299,12 @@ impl State {
         &self.operations
     }
 
+    /// The room that apps keep on agents while their instances are being replaced.
+    #[must_use]
+    pub fn capacity(&self) -> &CapacityHolds {
+        &self.capacity
+    }
+
     /// Forgets the reservations on an agent that never returns, so that their apps start elsewhere. With `keeps_current`,
     /// those stay whose data an app still needs.
     pub fn forget_agent(&mut self, agent_id: &str, keeps_current: bool) {
@@ -354,6 +364,7 @@ impl State {
             Command::Secrets(change) => Arc::make_mut(&mut self.secrets).apply(change),
             Command::Images(change) => Arc::make_mut(&mut self.images).apply(change),
             Command::Reservations(change) => Arc::make_mut(&mut self.reservations).apply(change),
+            Command::HoldCapacity(holds) => self.capacity.apply(holds),
             Command::WithOwners(records, command) => match self.apply(*command, _time) {
                 Reply::Done => self.owners = std::mem::take(&mut self.owners).with(records),
                 refusal => return refusal,

@@ -6,6 +6,8 @@ use mesita_api::service as wire;
 use mesita_base::time::Timestamp;
 use prost::Message as _;
 
+use super::capacity::CapacityHolds;
+use super::extensions::StateExtension;
 use super::groups::GroupRecords;
 use super::images::Images;
 use super::jobs::Jobs;
@@ -50,7 +52,10 @@ impl State {
             operations: self.operations.to_wire(),
             owners: self.owners.since(&Owners::default()),
         };
-        state.encode_to_vec()
+        let capacity_holds = self.capacity.iter().map(|hold| (**hold).clone()).collect();
+        let mut bytes = state.encode_to_vec();
+        bytes.extend(StateExtension { capacity_holds }.encode_to_vec());
+        bytes
     }
 
     /// Reads what [`State::encode`] wrote.
@@ -59,6 +64,8 @@ impl State {
     /// This version cannot read the bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let state = wire::State::decode(bytes)?;
+        let mut capacity = CapacityHolds::default();
+        capacity.apply(StateExtension::decode(bytes)?.capacity_holds);
         let apps = state.apps.into_iter().map(AppEntry::from_wire);
         let apps = apps.map(|entry| (entry.current.id.clone(), Arc::new(entry)));
         let deployments = state.deployments.into_iter().map(|deployment| {
@@ -86,6 +93,7 @@ impl State {
             jobs: Jobs::from_wire(state.jobs),
             operations: Operations::from_wire(state.operations),
             owners: Owners::default().with(state.owners),
+            capacity,
             framework_id: state.framework_id,
             apps: apps.collect(),
             deployments: deployments.collect(),

@@ -103,6 +103,7 @@ impl Services {
         self.jobs.on_state(&old, &state, &self.known_apps.apps);
         self.volumes_changed(&old, &state);
         self.operations_changed(&old, &state);
+        self.holds_changed(&old, &state);
         for (_, before, after) in old.reservations().by_instance().changes(state.reservations().by_instance())
         {
             self.reservation_changed(before, after);

@@ -24,7 +24,7 @@ use super::spread::GroupCounts;
 use super::state::Services;
 
 /// Shortest time until the framework looks at an app again, so that a deadline in the past does not make the loop spin.
-const MIN_TIMER_DELAY: Duration = Duration::from_millis(1);
+pub(super) const MIN_TIMER_DELAY: Duration = Duration::from_millis(1);
 
 /// The instances of one app, grouped by configuration and state.
 #[derive(Default)]
@@ -280,18 +280,28 @@ impl Services {
             victims.extend(self.replaced_instances(id));
         }
         let held = held_instances(self, id);
-        if !held.is_empty() && (!is_held_by_plan(self, id) || self.confirm_peers(id, now.mono, effects)) {
-            victims.extend(held);
-        }
         let stays = stays || self.replica_update_wait(id).is_some();
         let target = self.target_version(id).filter(|target| !target.waits && !stays);
-        if let Some(target) = target.filter(|target| !self.awaits_images(id, target)) {
-            let unneeded = self.unneeded_instances(id, &target, now.mono);
-            let is_update = !unneeded.is_empty() && has_outdated_task(self, id);
-            if !is_update || self.confirm_peers(id, now.mono, effects) {
-                self.note_replaced(id, &unneeded);
-                victims.extend(unneeded);
-            }
+        let target = target.filter(|target| !self.awaits_images(id, target));
+        let unneeded =
+            target.as_ref().map(|target| self.unneeded_instances(id, target, now.mono)).unwrap_or_default();
+        let is_old = |instance: &&Arc<Instance>| {
+            target.as_ref().is_some_and(|one| instance.version_ns < one.replace_before_ns)
+        };
+        let planned = target.as_ref().map(|target| self.blocking_instances(target)).unwrap_or_default();
+        let replaced: Vec<Arc<Instance>> =
+            unneeded.iter().filter(is_old).chain(&held).chain(&planned).cloned().collect();
+        let has_room = self.hold_capacity(id, &replaced, effects) || replaced.is_empty();
+        if has_room
+            && !held.is_empty()
+            && (!is_held_by_plan(self, id) || self.confirm_peers(id, now.mono, effects))
+        {
+            victims.extend(held);
+        }
+        let is_update = !unneeded.is_empty() && has_outdated_task(self, id);
+        if has_room && target.is_some() && (!is_update || self.confirm_peers(id, now.mono, effects)) {
+            self.note_replaced(id, &unneeded);
+            victims.extend(unneeded);
         }
         for instance in victims {
             self.kill(&instance, now, effects);

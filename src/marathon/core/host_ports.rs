@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::v1;
 use mesita_definitions::{AppSpec, HostPort, UsedPort};
-use mesita_state::Instance;
+use mesita_state::{CapacityHold, Instance};
 
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;
@@ -79,7 +79,8 @@ pub(super) struct PortUsers {
 #[derive(Debug)]
 struct PortUser {
     port: UsedPort,
-    instance_id: String,
+    /// `None` if the port is only held for the app.
+    instance_id: Option<String>,
     app_id: String,
 }
 
@@ -90,9 +91,17 @@ impl PortUsers {
             let by_number = self.by_host.entry(instance.host.clone()).or_default();
             by_number.entry(port.number).or_default().push(PortUser {
                 port,
-                instance_id: instance.instance_id.clone(),
+                instance_id: Some(instance.instance_id.clone()),
                 app_id: instance.app_id.clone(),
             });
+        }
+    }
+
+    /// Keeps the fixed ports of an app from other apps while its instance is being replaced.
+    fn hold(&mut self, hold: &CapacityHold, app: &AppSpec) {
+        for port in app.fixed_ports().filter(|port| hold.ports.binary_search(&port.number).is_ok()) {
+            let users = self.by_host.entry(hold.host.clone()).or_default().entry(port.number).or_default();
+            users.push(PortUser { port, instance_id: None, app_id: hold.app_id.clone() });
         }
     }
 
@@ -111,9 +120,11 @@ impl PortUsers {
         ending: &BTreeSet<String>,
     ) -> Option<&str> {
         let users = self.by_host.get(host).and_then(|by_number| by_number.get(&wanted.number));
-        let is_shared = |user: &PortUser| user.app_id == app_id && self.sharing.contains(app_id);
-        let mut users = users.into_iter().flatten().filter(|user| !is_shared(user));
-        let user = users.find(|user| user.port.collides(wanted) && !ending.contains(&user.instance_id));
+        let is_in_the_way = |user: &&PortUser| match &user.instance_id {
+            Some(id) => !(ending.contains(id) || user.app_id == app_id && self.sharing.contains(app_id)),
+            None => user.app_id != app_id,
+        };
+        let user = users.into_iter().flatten().filter(is_in_the_way).find(|user| user.port.collides(wanted));
         user.map(|user| user.app_id.as_str())
     }
 }
@@ -171,6 +182,11 @@ impl Services {
         for instance in self.launching() {
             if let Some(app) = self.launched_from(instance) {
                 users.add(instance, &app);
+            }
+        }
+        for hold in self.state.capacity().iter() {
+            if let Some(app) = self.app(&hold.app_id) {
+                users.hold(hold, app);
             }
         }
         users

@@ -35,7 +35,7 @@ use mesita_definitions::{
 };
 use mesita_state::{Instance, State};
 
-use super::deploy::TargetVersion;
+use super::deploy::{MIN_TIMER_DELAY, TargetVersion};
 use super::instance_status::InstanceStatus;
 use super::matcher::{self, PortUse, Reject, RejectReason};
 use super::state::Services;
@@ -55,6 +55,8 @@ pub(super) struct BlockingInstances {
     /// When the framework kills them.
     at: Mono,
     instances: BTreeSet<String>,
+    /// Whether they use data or an address that the new instance needs.
+    frees_data: bool,
 }
 
 /// The machine with the data that an ended instance wrote.
@@ -270,11 +272,33 @@ impl Services {
             return;
         }
         let at = if old.is_certain(&target.app) { now } else { now.after(ROOM_SEARCH_TIMEOUT) };
-        let blocking = BlockingInstances { config_ns: target.replace_before_ns, at, instances: old.blocking };
+        let frees_data =
+            old.data_users.values().flatten().any(|user| old.blocking.contains(&user.instance_id));
+        let blocking = BlockingInstances {
+            config_ns: target.replace_before_ns,
+            at,
+            instances: old.blocking,
+            frees_data,
+        };
         if let Some(app) = self.apps.get_mut(id) {
             app.blocking_instances = Some(blocking);
         }
         self.mark_dirty(id);
+    }
+
+    /// Schedules the stop of an old instance whose port another service of its release is waiting for.
+    pub(super) fn stop_to_make_room(&mut self, instance: &Instance, now: Mono) {
+        let Some(config_ns) = self.definitions(&instance.app_id).map(|definitions| definitions.config_ns)
+        else {
+            return;
+        };
+        let instances = [instance.instance_id.clone()].into();
+        if let Some(app) = self.apps.get_mut(&instance.app_id).filter(|app| app.blocking_instances.is_none())
+        {
+            app.blocking_instances =
+                Some(BlockingInstances { config_ns, at: now, instances, frees_data: false });
+            self.timers.set(&instance.app_id, Some(now.after(MIN_TIMER_DELAY)));
+        }
     }
 
     /// Drops the plan to end healthy instances while another replacement is in progress. When that is complete, asks for
@@ -311,6 +335,29 @@ impl Services {
             || self.is_update_paused(target)
     }
 
+    /// The old instances that are scheduled to stop to make room.
+    pub(super) fn blocking_instances(&self, target: &TargetVersion) -> Vec<Arc<Instance>> {
+        let id = target.app.id();
+        let Some(plan) = self.blocking(id).filter(|plan| plan.config_ns == target.replace_before_ns) else {
+            return Vec::new();
+        };
+        let old = self.old_instances(id, target.replace_before_ns).map(|(instance, _)| instance);
+        old.filter(|instance| plan.instances.contains(&instance.instance_id)).cloned().collect()
+    }
+
+    /// What a new instance needs on an agent in addition to the room of the old instances that are scheduled to stop there. An
+    /// offer has shown that this much is free.
+    pub(super) fn growth_on(&self, app: &AppSpec, agent_id: &str) -> Resources {
+        let Some(plan) = self.blocking(app.id()) else { return Resources::new() };
+        let planned = plan.instances.iter().filter_map(|id| self.apps.get(app.id())?.status(id));
+        let here = planned.filter(|status| status.instance.agent_id == agent_id && !status.killing);
+        let mut freed = here.filter_map(|status| status.app.as_ref()).peekable();
+        if freed.peek().is_none() {
+            return Resources::new();
+        }
+        freed.fold(app.resources.clone(), |needed, old| needed.without(&old.resources))
+    }
+
     /// Old instances that must end now to make room.
     pub(super) fn instances_to_end_first(
         &self,
@@ -318,11 +365,11 @@ impl Services {
         target: &TargetVersion,
         now: Mono,
     ) -> Vec<Arc<Instance>> {
-        let due = self
-            .blocking(id)
-            .filter(|blocking| blocking.config_ns == target.replace_before_ns && blocking.at <= now);
-        let old = self.old_instances(id, target.replace_before_ns).map(|(instance, _)| instance);
-        old.filter(|one| due.is_some_and(|due| due.instances.contains(&one.instance_id))).cloned().collect()
+        // Unless the old instances all use the same data, the app loses only one at a time.
+        let is_due = |plan: &BlockingInstances| {
+            plan.at <= now && (plan.frees_data || !self.has_lost_instance(&target.app))
+        };
+        if self.blocking(id).is_some_and(is_due) { self.blocking_instances(target) } else { Vec::new() }
     }
 
     /// Why old instances of an app end before new ones start, if they do.

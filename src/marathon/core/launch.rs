@@ -20,12 +20,13 @@ use super::host_ports::PortUsers;
 use super::in_place::OldInstances;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
-use super::matcher::{self, PortUse, explain};
+use super::matcher::{self, PortUse, Reject, explain};
 use super::pending_launches::Launch;
 use super::reservations::with_disks;
 use super::spread::GroupCounts;
 use super::state::{Services, UnusedOffer};
 use super::task_group::{InstanceLaunch, operations};
+use super::vacancies::Vacancies;
 
 /// Most instances that the framework launches from one offer, which limits how much the registry records at once.
 pub const MAX_LAUNCHES_PER_OFFER: usize = 100;
@@ -76,6 +77,7 @@ struct SharedUse {
     volume_users: Vec<Instance>,
     /// The definition of each instance that was placed on these offers.
     placed: Vec<Arc<AppSpec>>,
+    vacancies: Vacancies,
 }
 
 /// How many instances of an app are on each host, on each agent, and in each group of its constraints.
@@ -131,8 +133,12 @@ impl Services {
         }
         let missing = self.demand.apps();
         let is_waiting = !missing.is_empty();
-        let mut shared =
-            SharedUse { port_users: self.port_users(&missing), volume_users: Vec::new(), placed: Vec::new() };
+        let mut shared = SharedUse {
+            port_users: self.port_users(&missing),
+            volume_users: Vec::new(),
+            placed: Vec::new(),
+            vacancies: self.vacancies(),
+        };
         for id in missing {
             if open_offers.iter().all(|open_offer| open_offer.tasks.len() >= MAX_LAUNCHES_PER_OFFER) {
                 break;
@@ -248,30 +254,24 @@ impl Services {
         now: Now,
     ) -> Option<Instance> {
         let Placement { target, others, old } = placement;
-        let SharedUse { port_users, volume_users, placed } = shared;
+        let SharedUse { port_users, volume_users, placed, vacancies } = shared;
         let (app, OpenOffer { offer, left, free_milli_cpus, tasks, .. }) =
             (Arc::clone(&target.app), open_offer);
-        let (host, usable) = (offer.hostname.as_str(), app.usable_resources(left));
+        let (host, agent_id) = (offer.hostname.as_str(), offer.agent_id.value.as_str());
+        let usable = vacancies.usable_by(&app, agent_id, left, self.quota_limits(&app));
         let (volume_number, without_volumes) = match self.volume_number(&app, host, volume_users.iter()) {
             Ok(number) => (number, None),
             Err(reject) => (1, Some(reject)),
         };
-        let forbidden = old
-            .forbids(offer)
-            .or(without_volumes)
-            .or_else(|| super::maintenance::refusal(&app, offer, now.wall))
-            .or_else(|| self.eviction_refusal(&app, &offer.agent_id.value))
-            .or_else(|| self.spread_refusal(&app, offer, volume_users))
-            .or_else(|| self.data_elsewhere(&app, host, missing, now.mono))
-            .or_else(|| {
-                self.lacks_image(app.id(), &offer.agent_id.value, now.mono).filter(|_| !target.is_served)
-            });
+        let forbidden = old.forbids(offer).or(without_volumes);
+        let forbidden = forbidden.or_else(|| self.agent_refusal(target, offer, volume_users, missing, now));
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };
         let found = match forbidden {
             Some(reject) => Err(reject.into()),
             None => matcher::matches(&app, offer, &usable, others, ports, &mut self.rng),
         };
-        let found = found.and_then(|found| self.within_quota(&app, &usable, found, placed));
+        let others_in_quota = placed.iter().map(Arc::as_ref).chain(vacancies.places_of_others(&app));
+        let found = found.and_then(|found| self.within_quota(&app, &usable, found, others_in_quota));
         let mismatch = match found.and_then(|found| with_disks(&app, left, found)) {
             Ok(found) => {
                 for used in found.disks.iter().chain([&found.resources]) {
@@ -279,6 +279,7 @@ impl Services {
                 }
                 *free_milli_cpus -= app.counted_milli("cpus");
                 placed.push(Arc::clone(&app));
+                vacancies.fill(&app, agent_id);
                 let number = self.container_number(target, volume_number, volume_users);
                 let instance = self.instance(target, offer, found.ports.clone(), volume_number, None, now);
                 let instance = Instance { number, ..instance };
@@ -294,11 +295,31 @@ impl Services {
             Err(mismatch) => mismatch,
         };
         old.find_blocking(&app, offer, &usable, others, ports, &mut self.rng);
-        let reject = explain(mismatch, host, self.nodes.name(host), port_users);
+        let mut reject = explain(mismatch, host, self.nodes.name(host), port_users);
+        if let Some(holder) = vacancies.other_holder(&app, agent_id).filter(|_| reject.reason.is_shortage()) {
+            reject.details += &format!(", apart from the room that is held for the replacement of {holder}");
+        }
         if let Some(state) = self.apps.get_mut(app.id()) {
             state.rejects.insert(host.to_owned(), reject);
         }
         None
+    }
+
+    /// Why an instance must not start on the agent of an offer, regardless of its resources.
+    fn agent_refusal(
+        &self,
+        target: &TargetVersion,
+        offer: &v1::Offer,
+        volume_users: &[Instance],
+        missing: u32,
+        now: Now,
+    ) -> Option<Reject> {
+        let (app, agent_id) = (&target.app, offer.agent_id.value.as_str());
+        super::maintenance::refusal(app, offer, now.wall)
+            .or_else(|| self.eviction_refusal(app, agent_id))
+            .or_else(|| self.spread_refusal(app, offer, volume_users))
+            .or_else(|| self.data_elsewhere(app, &offer.hostname, missing, now.mono))
+            .or_else(|| self.lacks_image(app.id(), agent_id, now.mono).filter(|_| !target.is_served))
     }
 
     /// The instances that the constraints of an app take into account: those of the current configuration on machines

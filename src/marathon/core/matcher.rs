@@ -80,6 +80,17 @@ impl RejectReason {
         Reject { reason: self, details: details.into() }
     }
 
+    /// Whether the offer has too little of a scalar resource.
+    pub(super) const fn is_shortage(self) -> bool {
+        matches!(
+            self,
+            Self::InsufficientCpus
+                | Self::InsufficientMemory
+                | Self::InsufficientDisk
+                | Self::InsufficientGpus
+        )
+    }
+
     /// Marathon's name of the reason.
     #[must_use]
     pub fn name(self) -> Option<&'static str> {

@@ -10,6 +10,9 @@ mod absent_dependencies;
 mod absent_dependencies_tests;
 mod app_state;
 mod attempt;
+mod capacity;
+#[cfg(test)]
+mod capacity_tests;
 mod completion;
 #[cfg(test)]
 mod completion_tests;
@@ -127,6 +130,7 @@ mod unreachable;
 #[cfg(test)]
 mod unreachable_tests;
 mod updates;
+mod vacancies;
 mod views;
 mod volumes;
 #[cfg(test)]

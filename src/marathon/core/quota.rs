@@ -21,24 +21,25 @@ fn running<'a>(statuses: impl Iterator<Item = &'a InstanceStatus>) -> impl Itera
 
 impl Services {
     /// Counts the default reservation of a new instance against the quota of its role. The task takes that reservation if
-    /// `offered` has room, so that the master counts it too. `placed` has the instances of the current offers.
+    /// `offered` has room, so that the master counts it too. `pending` has a definition for each instance that was
+    /// placed on the current offers, and for each place that is held for another app.
     ///
     /// # Errors
     /// The quota has no room for the instance.
-    pub(super) fn within_quota(
+    pub(super) fn within_quota<'a>(
         &self,
         app: &AppSpec,
         offered: &Resources,
         mut found: Match,
-        placed: &[Arc<AppSpec>],
+        pending: impl Iterator<Item = &'a AppSpec>,
     ) -> Result<Match, Mismatch> {
-        let quota = self.sharing.quotas.get(top_level(app.role.as_str()));
-        if app.kept.is_none() || quota.is_none_or(|quota| quota.limits.is_empty()) {
+        if app.kept.is_none() || self.quota_limits(app).is_none() {
             return Ok(found);
         }
         let unrecorded = self.apps.keys().flat_map(|id| self.unrecorded(id));
         let unrecorded: Vec<Arc<AppSpec>> = unrecorded.filter_map(|one| self.launched_from(one)).collect();
-        let starting = unrecorded.iter().chain(placed).map(Arc::as_ref);
+        let mut starting: Vec<&AppSpec> = unrecorded.iter().map(Arc::as_ref).collect();
+        pending.for_each(|app| starting.push(app));
         // As in the master, an unreachable instance leaves its share to its replacement.
         let reachable = self.all_statuses().filter(|status| status.unreachable.is_none());
         if let Some(failure) = self.exceeded_limit(app, running(reachable).chain(starting)) {

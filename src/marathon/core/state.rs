@@ -12,6 +12,7 @@ use mesita_controllers::{Eviction, Jobs, Nodes, Operations, Records, Releases};
 use mesita_state::{Command, Reply, State};
 
 use super::app_state::AppState;
+use super::capacity::HoldProposals;
 use super::default_load::DefaultLoad;
 use super::definitions::AppDefinitions;
 use super::demand::OfferDemand;
@@ -79,6 +80,7 @@ pub struct Services {
     pub(super) offered_ports: OfferedPorts,
     pub(super) port_index: PortIndex,
     pub(super) default_load: DefaultLoad,
+    pub(super) hold_proposals: HoldProposals,
     pub(super) releases: ReleasedReservations,
     /// The last unused offer of each host, while an app waits.
     pub(super) unused_offers: BTreeMap<String, UnusedOffer>,
@@ -133,6 +135,7 @@ impl Services {
             offered_ports: OfferedPorts::default(),
             port_index: PortIndex::default(),
             default_load: DefaultLoad::default(),
+            hold_proposals: HoldProposals::default(),
             releases: ReleasedReservations::default(),
             unused_offers: BTreeMap::new(),
             directory_reports: DirectoryReports::default(),
@@ -292,6 +295,7 @@ impl Services {
 
     fn on_committed(&mut self, seq: u64, reply: &Reply, now: Now, effects: &mut Vec<Effect>) {
         self.committed_seq = self.committed_seq.max(seq);
+        self.on_holds_committed(seq);
         let Some(number) = self.launches.on_committed(seq) else { return };
         if let Reply::Missing(app_id) = reply {
             // A user removed the app before the registry recorded the instance.

@@ -94,6 +94,12 @@ impl Services {
         effects: &mut Vec<Effect>,
     ) {
         self.mark_dirty(&instance.app_id);
+        if self.status_of(instance).is_some_and(|status| !status.confirmed)
+            && self.state.capacity().of_app(&instance.app_id).next().is_some()
+        {
+            // Other apps have left room for this instance as if it had exited.
+            self.demand.on_relaxed_requirements();
+        }
         let Some(status) = self.status_mut(instance) else { return };
         status.confirmed = status.pod_tasks.are_confirmed();
         let waits = state == TaskState::TaskUnreachable && self.on_unreachable(instance, &update, now);

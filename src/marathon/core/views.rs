@@ -248,6 +248,7 @@ impl Services {
         reasons.extend(self.ending_reason(id));
         reasons.extend(self.completion_reasons(id));
         reasons.extend(self.replacement_reason(id));
+        reasons.extend(self.hold_reason(id));
         reasons.extend(self.image_load_reasons(id));
         reasons.extend(self.pause_reason(id));
         reasons.extend(self.departure_reasons(id));

@@ -21,8 +21,8 @@ use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
 use mesita_messages::TypedResponse;
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_COPIES, RECORDS_OWNERS, RECORDS_PROJECTS,
-    Reply, State as RegistryState,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, HOLDS_CAPACITY, RECORDS_COPIES, RECORDS_OWNERS,
+    RECORDS_PROJECTS, Reply, State as RegistryState,
 };
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use mesita_state::{ProjectAccess, with_owners};
@@ -555,5 +555,6 @@ fn follow_registry(core: &mut Services, seen: &RegistryState, view: &RegistrySta
     core.set_complete_records(view.version() >= COMPLETES_SERVICES);
     core.set_job_records(view.version() >= RECORDS_PROJECTS);
     core.set_copy_records(view.version() >= RECORDS_COPIES);
+    core.set_hold_records(view.version() >= HOLDS_CAPACITY);
     core.refresh_agents(seen, view);
 }

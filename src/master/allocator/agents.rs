@@ -8,6 +8,7 @@ use mesita_api::resources::Resources;
 use mesita_base::id::{AgentId, FrameworkId, Role};
 use mesita_base::time::Mono;
 
+use super::holds::AgentHolds;
 use super::offer_constraints::AgentAttributes;
 use super::quota::QuotaUsage;
 use super::state::Allocator;
@@ -40,6 +41,7 @@ pub(super) struct Agent {
     pub(super) attributes: AgentAttributes,
     /// The agent reported fewer resources than its tasks use, so `used` may exceed `total`.
     pub(super) overcommitted: bool,
+    pub(super) holds: Option<Box<AgentHolds>>,
 }
 
 impl Agent {
@@ -118,6 +120,7 @@ impl Allocator {
 
     /// Removes an agent, and its resources from the shares of the frameworks.
     pub fn remove_agent(&mut self, id: &AgentId) {
+        self.set_holds(id, None);
         let Some(agent) = self.agents.remove(id) else { return };
         for (framework_id, resources) in agent.charged.iter() {
             self.account(framework_id, resources, -1);

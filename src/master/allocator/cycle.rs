@@ -1,6 +1,6 @@
 //! One allocation: turns free resources into offers.
 
-use mesita_api::resources::{Resources, Value, roles};
+use mesita_api::resources::{Amounts, Resources, Value, roles};
 use mesita_base::id::{AgentId, FrameworkId, Role};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
@@ -25,6 +25,7 @@ pub(super) enum NoOfferReason {
     Constraints,
     GpuAgent,
     NothingFree,
+    Held,
     BelowMinimum,
     Filtered,
 }
@@ -92,6 +93,7 @@ impl Allocator {
                 shared.add(&resources.shared());
                 let allocated = resources.allocated_to(&role);
                 let has_more = self.give(&framework_id, agent_id, &allocated, &resources);
+                self.note_offer(agent_id, &framework_id, &allocated);
                 #[cfg(planted)]
                 if let Some(agent) = self.agents.get_mut(agent_id).filter(|_| planted::has(Bug::OfferTwice)) {
                     agent.free.add(&resources);
@@ -146,9 +148,17 @@ impl Allocator {
         found
     }
 
-    /// The part of an agent's resources that quota lets a role have. Adds to `cuts` what is missing.
-    fn within_quota(&self, stage: Stage, role: &Role, resources: Resources, cuts: &mut Cuts) -> Resources {
-        let usage = self.quota.of(role.as_str());
+    /// The part of an agent's resources that quota lets a framework have in a role, which is at least what is
+    /// `held` for it. Adds to `cuts` what is missing.
+    fn within_quota(
+        &self,
+        stage: Stage,
+        receiver: (&FrameworkId, &Role),
+        resources: Resources,
+        held: &Amounts,
+        cuts: &mut Cuts,
+    ) -> Resources {
+        let usage = self.quota.of(receiver.1.as_str());
         if usage.quota.is_none() && self.quota.guaranteed().is_empty() {
             return resources;
         }
@@ -165,8 +175,10 @@ impl Allocator {
             return Resources::new();
         }
         for (name, free) in free {
-            let Some((allowed, bound)) = self.quota.allowance(usage, name) else { continue };
-            let allowed = allowed.min(unmet(name).unwrap_or(i64::MAX));
+            let held_for_others = self.held_quota.for_others(receiver, name);
+            let Some((allowed, bound)) = self.quota.allowance(usage, name, held_for_others) else { continue };
+            let allowed =
+                allowed.min(unmet(name).unwrap_or(i64::MAX)).max(held.get(name).copied().unwrap_or(0));
             cuts.extend((allowed < free).then(|| (name.to_owned(), allowed, bound)));
         }
         if cuts.is_empty() {
@@ -214,14 +226,19 @@ impl Allocator {
         if agent.has_gpus && !framework.spec.capabilities.gpu {
             return Err(NoOfferReason::GpuAgent);
         }
-        let resources = self.within_quota(stage, role, usable(agent, framework, role).without(taken), cuts);
+        let receiver = (framework_id, role);
+        let (own_hold, held_for_others) = (agent.held_for(receiver), agent.held_for_others(receiver));
+        let free = usable(agent, framework, role).without(taken).without(&held_for_others);
+        let resources = self.within_quota(stage, receiver, free, &own_hold, cuts);
+        let or_held = |reason| if held_for_others.is_empty() { reason } else { NoOfferReason::Held };
         // Shared volumes are always free, so an offer of nothing else could be repeated without end.
         if resources.nonshared().is_empty() {
-            return Err(NoOfferReason::NothingFree);
+            return Err(or_held(NoOfferReason::NothingFree));
         }
         let minimum = framework.spec.min_allocatable.get(role).unwrap_or(&self.config.min_allocatable);
-        if !minimum.is_empty() && !minimum.iter().any(|minimum| reaches(&resources, minimum)) {
-            return Err(NoOfferReason::BelowMinimum);
+        let is_enough = minimum.is_empty() || minimum.iter().any(|minimum| reaches(&resources, minimum));
+        if !is_enough && own_hold.is_empty() {
+            return Err(or_held(NoOfferReason::BelowMinimum));
         }
         let filters = agent.filters.get(&(framework_id.clone(), role.clone()));
         #[cfg(planted)]

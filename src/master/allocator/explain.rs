@@ -75,6 +75,7 @@ fn reason(refusal: NoOfferReason, framework: &Framework, agent: &Agent, role: &R
             "the agent has gpus and the framework lacks the capability GPU_RESOURCES".to_owned()
         }
         NoOfferReason::NothingFree => "the agent has no free resources that the framework can use".to_owned(),
+        NoOfferReason::Held => format!("{free} is free, but held for a service that is being replaced"),
         NoOfferReason::BelowMinimum => format!("only {free} is free, less than the smallest offer"),
         NoOfferReason::Filtered => format!("the framework declined {free} a while ago"),
     }

@@ -7,6 +7,7 @@
 //!
 //! `cycle` offers an agent first to the roles that have less than their guarantees, and then to all, in the order of
 //! `roles`. `quota` says how much a role may get, and `withheld` returns to the agents on which it got less than was free.
+//! `holds` keeps the room of a task that is being replaced for its framework.
 
 mod agents;
 mod charges;
@@ -16,6 +17,7 @@ mod conversions_tests;
 mod cycle;
 mod explain;
 mod frameworks;
+mod holds;
 #[cfg(test)]
 mod leaving_tests;
 mod metrics;
@@ -37,6 +39,7 @@ mod withheld;
 pub use charges::{Charges, ChargesMark};
 pub use explain::Explanation;
 pub use frameworks::{Capabilities, FrameworkSpec};
+pub use holds::AgentHolds;
 pub use metrics::AllocatorMetrics;
 pub use offer_constraints::{AgentAttributes, OfferConstraints, OfferConstraintsError};
 pub use pattern::PatternError;

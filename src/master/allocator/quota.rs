@@ -109,10 +109,11 @@ impl QuotaUsage {
         self.headroom.get(name).map(|headroom| amount(&self.free, name).saturating_sub(*headroom))
     }
 
-    /// How much more of a resource a role may get, and why not more. `None` if there is no bound.
-    pub(super) fn allowance(&self, role: &RoleUsage, name: &str) -> Option<(i64, QuotaBound)> {
+    /// How much more of a resource a role may get, and why not more. `None` if there is no bound. `held` is the part of
+    /// its quota that is held for replacements.
+    pub(super) fn allowance(&self, role: &RoleUsage, name: &str, held: i64) -> Option<(i64, QuotaBound)> {
         let by_limit = role.limit(name).map(|limit| {
-            let room = limit.saturating_sub(role.consumed(name)).max(0);
+            let room = limit.saturating_sub(role.consumed(name)).saturating_sub(held).max(0);
             if self.is_incomplete { (0, QuotaBound::Recovery) } else { (room, QuotaBound::Limit) }
         });
         let with_own = |surplus: i64| surplus.max(0).saturating_add(role.unmet(name).unwrap_or(0));

@@ -12,6 +12,7 @@ use mesita_base::time::Mono;
 
 use super::agents::Agent;
 use super::frameworks::Framework;
+use super::holds::HeldQuota;
 use super::metrics::RunningSums;
 use super::quota::QuotaUsage;
 use super::roles::RoleTree;
@@ -61,6 +62,7 @@ pub struct Allocator {
     /// The number of frameworks in each role.
     pub(super) subscribers: BTreeMap<Role, usize>,
     pub(super) quota: QuotaUsage,
+    pub(super) held_quota: HeldQuota,
     pub(super) withheld: WithheldResources,
     /// Agents that may have something new to offer.
     pub(super) dirty: BTreeSet<AgentId>,
@@ -86,6 +88,7 @@ impl Allocator {
             roles: RoleTree::default(),
             subscribers: BTreeMap::new(),
             quota: QuotaUsage::default(),
+            held_quota: HeldQuota::default(),
             withheld: WithheldResources::default(),
             dirty: BTreeSet::new(),
             expiries: Deadlines::default(),

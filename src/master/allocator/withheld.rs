@@ -77,7 +77,7 @@ impl Allocator {
             }
             for _ in 0..self.withheld.agents.len() {
                 let is_used_up = |name: &String| {
-                    matches!(self.quota.allowance(self.quota.of(role.as_str()), name), Some((0, _)))
+                    matches!(self.quota.allowance(self.quota.of(role.as_str()), name, 0), Some((0, _)))
                 };
                 if names.iter().all(is_used_up) {
                     self.withheld.names.entry(role).or_default().extend(names);

@@ -54,6 +54,7 @@ impl Master {
         for operation in accept.operations {
             self.operation(framework_id, operation, &mut offered, now, effects);
         }
+        self.holds.note_task(&offered.agent_id);
         let refuse_duration = offers::refuse_duration(accept.filters.as_ref());
         self.release_rest(framework_id, &offered, refuse_duration, now);
     }

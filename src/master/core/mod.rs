@@ -25,6 +25,9 @@ mod agent_chunks;
 mod agent_messages;
 mod agents;
 mod calls;
+mod capacity;
+#[cfg(test)]
+mod capacity_tests;
 mod connections;
 mod deactivation;
 mod directory;

@@ -52,6 +52,7 @@ impl Script {
     }
 
     fn finish(&mut self, mut effects: Vec<Effect>) -> Vec<Effect> {
+        self.master.follow_holds(&self.registry);
         self.master.settle(self.now, &mut effects);
         self.master.sanity_check();
         let mut all = Vec::new();

@@ -12,6 +12,7 @@ use mesita_registry::core::{Maintenance, Sharing, State as Registry};
 
 use super::agents::Agents;
 use super::calls::Answer;
+use super::capacity::HoldIndex;
 use super::connections::Connections;
 use super::frameworks::Frameworks;
 use super::ids::Ids;
@@ -78,6 +79,7 @@ pub struct Master {
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
     pub(super) inverse_offers: InverseOffers,
+    pub(super) holds: HoldIndex,
     /// Copies of the registry's records.
     pub(super) sharing: Arc<Sharing>,
     pub(super) maintenance: Arc<Maintenance>,
@@ -114,6 +116,7 @@ impl Master {
             frameworks,
             offers: Offers::default(),
             inverse_offers: InverseOffers::default(),
+            holds: HoldIndex::default(),
             sharing,
             maintenance: Arc::clone(registry.maintenance()),
             proposals: Proposals::default(),
@@ -182,6 +185,7 @@ impl Master {
         self.forget_agents(now, effects);
         self.finish_drains(effects);
         self.allocator.set_awaits_agents(!self.agents.awaited().is_empty());
+        self.update_holds();
         self.make_offers(now, effects);
         self.watch_maintenance(now, effects);
         self.count_effects(effects.get(first..).unwrap_or_default());

@@ -30,6 +30,7 @@ impl Master {
             return;
         }
         let Some(framework) = self.frameworks.get_mut(&id) else { return };
+        self.holds.note_task(&agent_id);
         let mut freed = None;
         if let Some(task) = framework.tasks.get_mut(&task_id).filter(|task| task.agent_id == agent_id) {
             self.monitoring.directory.note_task(&id, task_id.as_str());

@@ -234,7 +234,7 @@ impl LeaderComponent for MasterLoop {
             outcome.map_or(LoopEvent::ProposalLost, |(seq, reply)| LoopEvent::Committed(seq, reply))
         });
         let mut term = self.begin(leading.number, sender, proposals);
-        let mut requests = Vec::new();
+        let (mut requests, mut applied) = (Vec::new(), self.registry.watch());
         loop {
             let deadline = term.core.next_deadline().map(|deadline| self.clock.instant(deadline));
             let (mut effects, mut next) = (Vec::new(), None);
@@ -244,6 +244,10 @@ impl LeaderComponent for MasterLoop {
                     return LeadEnd::NodeStops;
                 },
                 () = sleep_until(deadline) => {}
+                // A capacity hold may have been released.
+                changed = applied.changed() => if changed.is_err() {
+                    return LeadEnd::NodeStops;
+                },
                 () = leading.ended() => return LeadEnd::TermOver,
                 () = shutdown.requested() => return LeadEnd::NodeStops,
             }
@@ -313,6 +317,7 @@ impl MasterLoop {
     /// Handles deadlines and makes offers, and measures how long an allocation takes.
     fn settle(&self, term: &mut Term, effects: &mut Vec<Effect>) {
         let (allocations, now) = (term.core.allocations(), self.clock.now());
+        term.core.follow_holds(&self.registry.view());
         term.core.settle(now, effects);
         if term.core.allocations() > allocations {
             term.measurements.add_allocation(now.mono, self.clock.now().mono);

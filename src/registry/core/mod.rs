@@ -68,3 +68,5 @@ pub const RECORDS_DIGESTS: u32 = 14;
 pub const TAKES_LARGE_RELEASES: u32 = 14;
 /// The first version in which a deployment of `/v2` can keep the instances that already run its definitions.
 pub const KEEPS_INSTANCES: u32 = 14;
+/// The first version that records the room that apps keep while their instances are being replaced.
+pub const HOLDS_CAPACITY: u32 = 14;

@@ -46,10 +46,7 @@ impl Services {
                 self.operations.on_proposed(seq);
             }
             Command::Kill(instance) => self.kill(&instance, now, effects),
-            Command::Replace(instance) => {
-                self.note_replaced(&instance.app_id, std::slice::from_ref(&instance));
-                self.kill(&instance, now, effects);
-            }
+            Command::Replace(instance) => self.stop_to_make_room(&instance, now.mono),
             Command::Evict(eviction) => self.evict(eviction),
             Command::ReviveOffers => self.demand.on_relaxed_requirements(),
             Command::Prune(round, agent_id, request) => {
