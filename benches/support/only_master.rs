@@ -39,7 +39,7 @@ pub(crate) async fn start_master(
         handles,
         Arc::clone(clock),
         Prober::Simulated,
-        address,
+        address.to_string(),
         SecretKeys::default(),
     );
     (registry, master, services)

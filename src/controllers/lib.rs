@@ -37,7 +37,7 @@ pub use releases::{
 };
 pub use releases::{
     InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, container_name,
-    contested_port, kept_images, one_off_app, plan_release, project_names, project_status, restored_services,
+    kept_images, one_off_app, plan_release, project_names, project_status, restored_services, room_wait,
     stopping_tasks,
 };
 pub use replicas::{

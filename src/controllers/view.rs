@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::{AppSpec, Apps};
+use mesita_definitions::{AppSpec, Apps, Surroundings};
 use mesita_state::{Instance, Reservation, State};
 
 use crate::{EndedInstance, Eviction, InstanceView, KnownAgent, Nodes, Records};
@@ -119,6 +119,12 @@ pub trait ReleasesView: ClusterView {
     fn last_end(&self, id: &str, now: Mono) -> Option<(Timestamp, bool)>;
     /// Why an app cannot reach its desired state unless the user changes something.
     fn blocked(&self, id: &str, now: Mono) -> Option<String>;
+    /// A definition as it applies on the present nodes.
+    fn on_nodes(&self, stored: &Arc<AppSpec>) -> Arc<AppSpec>;
+    /// What the cluster adds to two definitions of an app when it replaces instances. `apps` has all new definitions.
+    fn surroundings(&self, old: &AppSpec, new: &AppSpec, apps: &Apps) -> Surroundings;
+    /// Whether the services of an app's role leave no quota for another instance of it.
+    fn lacks_quota(&self, app: &AppSpec) -> bool;
 }
 
 /// Adds where instances can be placed.

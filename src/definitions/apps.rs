@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::marathon::{App, Detail};
+use mesita_api::task_labels::PROJECT;
 use mesita_base::shared_map::SharedMap;
 
-use super::AppSpec;
 use super::groups::shared_ids_below;
 use super::service_ports::ServicePorts;
+use super::{AppSpec, ids};
 
 /// The ids of apps, by what their definitions name.
 type Index = SharedMap<String, BTreeSet<String>>;
@@ -59,6 +60,16 @@ impl Apps {
     /// The ids of the apps that are in a group, at any depth.
     pub(super) fn ids_below<'a>(&'a self, group: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         shared_ids_below(group, &self.by_id)
+    }
+
+    /// The other services of an app's project. An app without a project has none.
+    pub fn neighbors<'a>(&'a self, app: &'a AppSpec) -> impl Iterator<Item = &'a AppSpec> + Clone {
+        let project = app.definition.labels.get(PROJECT);
+        // All apps of a project are in the same group.
+        let group = project.and_then(|_| ids::parent(app.id()));
+        let ids: Vec<&str> = group.into_iter().flat_map(|group| self.ids_below(group)).collect();
+        let others = ids.into_iter().filter(|id| *id != app.id()).filter_map(|id| self.get(id));
+        others.map(Arc::as_ref).filter(move |other| other.definition.labels.get(PROJECT) == project)
     }
 
     /// The ids of the apps that use an external volume, in their order.

@@ -27,6 +27,7 @@ mod persistent;
 mod pods;
 mod policies;
 mod ports;
+mod replacement;
 pub mod roles;
 pub mod routes;
 mod secrets;
@@ -64,6 +65,9 @@ pub use persistent::{PersistentVolumeSpec, check_reserved};
 pub use pods::{ContainerSpec, PodSpec, check_pod, check_reserved_by_pod, is_pod_document, read_pod};
 pub use policies::Policies;
 pub use ports::{HostPort, PortSpec, Protocols, SERVICE_PORTS, UsedPort, colliding_ports};
+pub use replacement::{
+    Surroundings, UpgradeLimits, contested_port, needed_from_all, replacement, upgrade_limits,
+};
 pub use secrets::{check_secret_name, needed_secrets};
 pub use spec::{AppSpec, KillSelection, NetworkMode};
 pub use task_checks::{ReadinessSpec, StatusCheckSpec, StatusProbe};

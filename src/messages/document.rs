@@ -2,7 +2,7 @@
 
 use mesita_api::jobs::{JobStatus, Run};
 use mesita_api::marathon::{Done, Explanation, Response};
-use mesita_api::projects::{ProjectStatus, Receipt, Release};
+use mesita_api::projects::{ProjectStatus, Release};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -100,7 +100,7 @@ pub enum Document {
     /// A release of a project.
     Release(Box<Release>),
     /// What the change of a project does, or would do.
-    Receipt(Box<Receipt>),
+    Receipt(Box<crate::release_plan::PlannedReceipt>),
     /// One job.
     Job(Box<JobStatus>),
     /// All jobs.

@@ -26,6 +26,7 @@ pub mod pods;
 pub mod queue;
 pub mod registry_logins;
 pub mod release_image;
+pub mod release_plan;
 pub mod services;
 pub mod tag_resolution;
 pub mod tasks;

@@ -99,7 +99,7 @@ impl OneOffTask {
     /// The cluster does not answer, or no longer has the task.
     pub async fn start(&self, client: &ProjectClient) -> Result<Verdict> {
         let selection = Selection { services: Some([self.name().to_owned()].into()), ..Selection::default() };
-        let receipt = client.change(&ProjectChange::Start(selection)).await?;
+        let receipt = client.change(&ProjectChange::Start(selection)).await?.receipt;
         if !receipt.actions.contains_key(self.name()) {
             return Err(ClientError::new(format!(
                 "the cluster has removed {} before its start",
@@ -116,7 +116,7 @@ impl OneOffTask {
     pub async fn discard(&self, client: &ProjectClient, engine: &ProjectContainers) -> Result<()> {
         let services = Some([self.name().to_owned()].into());
         let removal = Removal { services, stop_timeout_seconds: Some(0), ..Removal::default() };
-        let receipt = client.change(&ProjectChange::Remove(removal)).await?;
+        let receipt = client.change(&ProjectChange::Remove(removal)).await?.receipt;
         // Whatever the verdict is, the engine removes a container that has stayed.
         client.verdict(receipt.release).await?;
         let Some(id) = self.container_id(engine).await? else { return Ok(()) };

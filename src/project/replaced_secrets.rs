@@ -83,8 +83,10 @@ impl ReplacedSecrets {
         match repair {
             RollbackRepair::ValuesOnly(number) => Ok(Some(number)),
             RollbackRepair::RollBackTo(number) => {
-                let receipt =
-                    client.change(&ProjectChange::Rollback(Rollback { release: Some(number) })).await?;
+                let receipt = client
+                    .change(&ProjectChange::Rollback(Rollback { release: Some(number) }))
+                    .await?
+                    .receipt;
                 wait::rolled_back(services, &release.project, &receipt, reporter).await?;
                 Ok(Some(number))
             }

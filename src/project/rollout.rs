@@ -15,6 +15,7 @@ use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::Loaded;
+use mesita_messages::release_plan::PlannedReceipt;
 use mesita_registry::core::{RECORDS_COPIES, RECORDS_PROJECTS};
 
 use super::app_files::shared_route_warnings;
@@ -136,7 +137,11 @@ impl Rollout {
     ///
     /// # Errors
     /// The cluster would refuse the apps, or does not answer.
-    pub async fn dry_run(&self, services: &MarathonClient, apps: &[Workload]) -> Result<Option<Receipt>> {
+    pub async fn dry_run(
+        &self,
+        services: &MarathonClient,
+        apps: &[Workload],
+    ) -> Result<Option<PlannedReceipt>> {
         let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
         match self.request(loaded, &client, apps).await {
             Ok(apply) => if_allowed(client.dry_run(&ProjectChange::Apply(apply)).await),

@@ -69,7 +69,7 @@ impl OwnedProject {
             Leftovers { one_offs: true, unnamed_volumes: true, all_volumes: true, ..Leftovers::default() };
         let removal =
             Removal { services: None, leftovers, stop_timeout_seconds: Some(0), keeps_definitions: false };
-        let release = client.change(&ProjectChange::Delete(removal)).await?.release;
+        let release = client.change(&ProjectChange::Delete(removal)).await?.receipt.release;
         remote.engine.kill_all(|_| true).await?;
         // The cluster would wait until it gives up a lost agent, although the containers of that agent have ended.
         let faults = affecting(&remote.target, None).await;

@@ -73,7 +73,7 @@ impl RemoteProject {
     /// Asks for a change, and waits until it has succeeded.
     pub(super) async fn release(&self, change: ProjectChange) -> Result<(), ProjectError> {
         let client = self.client()?;
-        let release = client.change(&change).await?.release;
+        let release = client.change(&change).await?.receipt.release;
         self.conclude(client.verdict(release).await?).await
     }
 
@@ -81,7 +81,7 @@ impl RemoteProject {
     pub(super) async fn kill(&self, services: BTreeSet<String>) -> Result<(), ProjectError> {
         let stop = Selection { stop_timeout_seconds: Some(0), ..selection(services.clone(), Goal::Started) };
         let client = self.client()?;
-        let release = client.change(&ProjectChange::Stop(stop)).await?.release;
+        let release = client.change(&ProjectChange::Stop(stop)).await?.receipt.release;
         self.engine.kill_all(|container| services.contains(&container.service)).await?;
         self.conclude(client.verdict(release).await?).await
     }

@@ -6,6 +6,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{Exit, Result};
 use mesita_messages::release_image::with_short_digests;
+use mesita_messages::release_plan::PlannedReceipt;
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -31,7 +32,7 @@ pub(crate) struct Rollback {
 pub(crate) async fn rollback(arguments: Rollback, target: &Target, printer: Printer) -> Result<Exit> {
     let (project, client) = ProjectClient::of_target(target).await?;
     let request = ProjectChange::Rollback(projects::Rollback { release: arguments.number });
-    let receipt = match arguments.dry_run {
+    let PlannedReceipt { receipt, plan } = match arguments.dry_run {
         true => client.dry_run(&request).await?,
         false => client.change(&request).await?,
     };
@@ -53,15 +54,15 @@ pub(crate) async fn rollback(arguments: Rollback, target: &Target, printer: Prin
         (false, false) => "is returning",
     };
     let mut lines = vec![format!("{project} {verb} to release {}", receipt.restores.unwrap_or_default())];
-    lines.extend(
-        receipt
-            .changes
-            .iter()
-            .map(|(name, change)| format!("  {}", plain(&with_short_digests(&change_text(name, change))))),
-    );
+    for (name, change) in &receipt.changes {
+        lines.push(format!("  {}", plain(&with_short_digests(&change_text(name, change)))));
+        let replacement = plan.as_ref().and_then(|plan| plan.get(name)?.replacement.as_ref());
+        if let Some(replacement) = replacement.filter(|_| arguments.dry_run) {
+            lines.push(format!("    {}", plain(&replacement.to_string())));
+        }
+    }
     let release = (!arguments.dry_run).then_some(receipt.release);
-    let json =
-        json!({ "schema": 1, "release": release, "restores": receipt.restores, "changes": receipt.changes });
+    let json = json!({ "schema": 1, "release": release, "restores": receipt.restores, "changes": receipt.changes, "plan": plan });
     let ids = release.iter().map(u64::to_string).collect();
     printer.report(&Report::new(json, lines, ids)).map(|()| Exit::Ok)
 }

@@ -1,15 +1,15 @@
-//! Compares the definition of a running service with a new one, and says how its instances are replaced.
+//! Compares the definition of a running service with a new one, to show why it changes.
 //!
 //! Fields have the names of compose files where there is one. The values of environment variables are never shown,
 //! because many of them are secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::deploy_policy::UpdateOrder;
 use mesita_api::marathon::{App, Container, Detail, HealthCheck, Parameter};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART};
-use mesita_definitions::{AppSpec, CLUSTER_ONLY_LABELS, SERVICE_PORTS, contested_data, shared_address};
+use mesita_definitions::{AppSpec, CLUSTER_ONLY_LABELS, SERVICE_PORTS, Surroundings};
 use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage, with_short_digests};
+use mesita_messages::release_plan::Replacement;
 use serde_json::{Value, json};
 
 use super::summary::ServiceSummary;
@@ -170,46 +170,15 @@ pub(crate) fn refused_change(id: &str, details: &[Detail]) -> String {
     format!("the cluster will refuse this change of {id}: {}", problems.join("; "))
 }
 
-/// How the service framework replaces the instances of a service. None if it replaces none.
-pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Option<String> {
+/// How instances are replaced, as far as the definitions say. For Marathon files and for clusters that return no plan.
+pub(crate) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Option<Replacement> {
     let old = AppSpec::new(old.clone());
     let new = AppSpec::new(new.clone());
     let is_needed = changes.iter().any(FieldChange::replaces_instances);
     if !is_needed || old.instances() == 0 || new.instances() == 0 {
         return None;
     }
-    if !new.has_default_strategy() {
-        return Some("as its upgradeStrategy says".to_owned());
-    }
-    if let Some(replica) = &new.replica {
-        let order = if replica.has_primary { ", the primary last" } else { "" };
-        return Some(format!("in place, one replica at a time{order}"));
-    }
-    if let Some(data) = contested_data(&old, &new) {
-        return Some(format!("in place, the old instance ends first: both use {data}"));
-    }
-    if let Some(address) = shared_address(&old, &new) {
-        return Some(format!("in place, the old instance ends first: both use {address}"));
-    }
-    let order = new.update_policy().and_then(|policy| policy.order);
-    if order == Some(UpdateOrder::StopFirst) {
-        return Some("in place, the old instance ends first: its order is stop-first".to_owned());
-    }
-    // Only the cluster knows what its proxy can take over, and its dry run has the warnings.
-    if new.asks_for_overlap() || new.is_stateless_web_service() {
-        return Some("on a node, the new instance starts first, unless a warning says why not".to_owned());
-    }
-    let taken = mesita_definitions::colliding_ports(new.fixed_ports(), old.fixed_ports()).next();
-    Some(match taken {
-        Some(port) => {
-            format!("in place, unless another machine has room: both use port {} of the host", port.number)
-        }
-        None if new.is_service() => {
-            "in place if other services on its machine know its address; otherwise the new instance starts first"
-                .to_owned()
-        }
-        None => "the new instance starts first, if there is room for both; otherwise the old one ends first".to_owned(),
-    })
+    Some(mesita_definitions::replacement(&old, &new, Surroundings::unknown(&new)))
 }
 
 /// The old definition without service ports that the master chose and the new definition leaves open.
@@ -455,22 +424,7 @@ mod tests {
         assert_eq!(texts(&old, &waits_for_more), ["depends_on: etcd-1 -> etcd-1,etcd-2"]);
         assert_eq!(replaced(&waits_for_more), None);
         let told = replaced(&replica(5, "etcd-1", "b"));
-        assert_eq!(told.as_deref(), Some("in place, one replica at a time, the primary last"));
-    }
-
-    #[test]
-    fn a_route_to_any_port_lets_a_web_service_start_first() {
-        let service = |image: &str| {
-            let mappings = json!([{ "containerPort": 9000 }, { "containerPort": 80 }]);
-            let labels = json!({ PROJECT: "notes", "HAPROXY_1_VHOST": "notes.example.com" });
-            app(
-                &json!({ "labels": labels, "container": { "docker": { "image": image }, "portMappings": mappings } }),
-            )
-        };
-        let old = service("x:1");
-        let new = service("x:2");
-        let told = replacement(&old, &new, &compare(&old, &new)).expect("a new image");
-        assert!(told.starts_with("on a node, the new instance starts first"), "{told}");
+        assert_eq!(told.expect("a change").to_string(), "in place, one replica at a time, the primary last");
     }
 
     #[test]
@@ -478,11 +432,11 @@ mod tests {
         let replaced = |old: &Value, new: &Value| {
             let old = app(old);
             let new = app(new);
-            replacement(&old, &new, &compare(&old, &new)).unwrap_or_default()
+            replacement(&old, &new, &compare(&old, &new)).map(|plan| plan.to_string()).unwrap_or_default()
         };
         let data = [("mount", "type=volume,source=notes_data,target=/data")];
         let with_data = replaced(&container("x:1", &data, 0, 0), &container("x:2", &data, 0, 0));
-        assert!(with_data.contains("ends first") && with_data.contains("notes_data"), "{with_data}");
+        assert!(with_data.contains("stops first") && with_data.contains("notes_data"), "{with_data}");
         let with_port = replaced(&container("x:1", &[], 8080, 0), &container("x:2", &[], 8080, 0));
         assert!(with_port.contains("port 8080"), "{with_port}");
         let free = replaced(&container("x:1", &[], 0, 0), &container("x:2", &[], 0, 0));
@@ -497,6 +451,10 @@ mod tests {
         assert_eq!(replaced(&json!({}), &json!({ "instances": 3 })), "");
         assert_eq!(replaced(&json!({ "instances": 0 }), &json!({ "cpus": 2 })), "");
         let strategy = json!({ "minimumHealthCapacity": 0.5, "maximumOverCapacity": 0 });
-        assert!(replaced(&json!({}), &json!({ "upgradeStrategy": strategy })).contains("upgradeStrategy"));
+        let two = json!({ "instances": 2, "upgradeStrategy": strategy });
+        assert!(
+            replaced(&json!({ "instances": 2 }), &two)
+                .contains("upgradeStrategy allows that; at least 1 instance")
+        );
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use mesita_client::local::project::Project;
+use mesita_messages::release_plan::Replacement;
 use serde_json::{Value, json};
 
 use super::changes::FieldChange;
@@ -56,7 +57,7 @@ pub(crate) struct PlannedService {
     pub(crate) action: Action,
     pub(crate) changes: Vec<FieldChange>,
     /// How its instances are replaced, if they are.
-    pub(crate) replacement: Option<String>,
+    pub(crate) replacement: Option<Replacement>,
 }
 
 /// What a deployment would do.
@@ -127,7 +128,8 @@ impl PlannedService {
             "backups": backups,
             "depends_on": depends_on,
             "changes": self.changes.iter().map(FieldChange::json).collect::<Vec<_>>(),
-            "replacement": self.replacement,
+            "replacement": self.replacement.as_ref().map(Replacement::to_string),
+            "replacement_plan": self.replacement,
         })
     }
 
@@ -154,7 +156,9 @@ impl PlannedService {
         for (index, change) in self.changes.iter().enumerate() {
             lines.extend(row(if index == 0 { "changes" } else { "" }, &change.text()));
         }
-        lines.extend(self.replacement.iter().flat_map(|replacement| row("replaced", replacement)));
+        lines.extend(
+            self.replacement.iter().flat_map(|replacement| row("replaced", &replacement.to_string())),
+        );
         lines
     }
 }
@@ -198,6 +202,8 @@ pub(crate) fn wrapped(first: &str, text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use mesita_messages::release_plan::Order;
+
     use super::*;
 
     #[test]
@@ -217,7 +223,11 @@ mod tests {
             summary,
             action: Action::Changed,
             changes: vec![FieldChange::of_rebuilt_image(&"x".repeat(200))],
-            replacement: Some("the new instance starts first, ".repeat(4)),
+            replacement: Some(Replacement {
+                order: Order::StartFirst,
+                waits_for_room: false,
+                min_healthy: 2,
+            }),
         };
         let plan = DeploymentPlan {
             project: Project { name: Some("notes".to_owned()), folder: "/home/me/notes".into() },

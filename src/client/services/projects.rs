@@ -1,6 +1,7 @@
 //! A client for projects, through `/mesita/v1/projects`.
 
-use mesita_api::projects::{PATH, ProjectChange, ProjectStatus, Receipt, Release, Verdict};
+use mesita_api::projects::{PATH, ProjectChange, ProjectStatus, Release, Verdict};
+use mesita_messages::release_plan::PlannedReceipt;
 use mesita_os::{host, users};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -91,7 +92,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster refuses. [`Exit::NotFound`]: it does not have the project.
-    pub async fn change(&self, change: &ProjectChange) -> Result<Receipt> {
+    pub async fn change(&self, change: &ProjectChange) -> Result<PlannedReceipt> {
         self.send(change, &format!("?{}", author_query())).await
     }
 
@@ -99,11 +100,11 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The same as those of [`ProjectClient::change`].
-    pub async fn dry_run(&self, change: &ProjectChange) -> Result<Receipt> {
+    pub async fn dry_run(&self, change: &ProjectChange) -> Result<PlannedReceipt> {
         self.send(change, "?dryRun=true").await
     }
 
-    async fn send(&self, change: &ProjectChange, query: &str) -> Result<Receipt> {
+    async fn send(&self, change: &ProjectChange, query: &str) -> Result<PlannedReceipt> {
         let (operation, body) = match change {
             ProjectChange::Apply(apply) => {
                 return self.read(self.client.put(&format!("{}{query}", self.path), &json!(apply)).await?);

@@ -30,8 +30,8 @@ fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
 }
 
 impl ReleaseDraft<'_> {
-    /// Adds one warning for each service that leaves data.
-    pub(super) fn warn_of_left_volumes(&mut self) {
+    /// Adds the data that each service leaves behind to the plan, with a warning.
+    pub(super) fn plan_left_volumes(&mut self) {
         if !matches!(self.order.operation, Operation::Apply | Operation::Rollback) {
             return;
         }
@@ -58,6 +58,7 @@ impl ReleaseDraft<'_> {
             };
             if !left.is_empty() {
                 self.warnings.push(format!("{warning}; each volume stays until `mesita volume rm`"));
+                self.plan.entry(name.to_owned()).or_default().left_volumes = left;
             }
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! 1. `planning` turns a request into one plan for the registry: new versions of
 //!    apps, and an order that says what the release must achieve. `routes` and `ports` refuse what other services hold,
-//!    `ordering` and `renames` decide who waits for whom, and `locks` whether a running deployment gives way. A dry run stops here.
+//!    `ordering` and `renames` decide who waits for whom, and `locks` whether a running deployment gives way. `replacements` and
+//!    `left_volumes` add how each service is replaced and which data it leaves behind. A dry run stops here.
 //! 2. The service framework deploys these apps as any others. A stopped service is an app without instances.
 //! 3. `progress` looks at the open releases after each change. `verdict` says whether one has succeeded or failed, and `pruning`
 //!    has agents remove the containers, networks and volumes that the project no longer needs.
@@ -31,6 +32,7 @@ mod progress;
 mod pruning;
 mod removal;
 mod renames;
+mod replacements;
 mod rollback;
 mod routes;
 mod scale_in;
@@ -42,9 +44,9 @@ mod verdict;
 pub use containers::container_name;
 pub use grace::stopping_tasks;
 pub use inputs::{InputsVerdict, RestoredService, kept_images, restored_services};
-pub use ordering::contested_port;
 pub use planning::{PlannedRelease, plan_release};
 pub use progress::{OpenRelease, Releases};
+pub use replacements::room_wait;
 pub use status::{one_off_app, project_names, project_status};
 pub use tags::{
     AdoptedImage, TagDecision, adopt, decide_tag, deployed_services, kept_image_warning, platform_of,

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::marathon::MarathonError;
-use mesita_definitions::{AppSpec, Behavior, contested_data_or_address, ids, needed_apps, shared_data};
+use mesita_definitions::{
+    AppSpec, Behavior, contested_data_or_address, contested_port, ids, needed_apps, shared_data,
+};
 use mesita_state::{Action, project_group};
 
 use super::containers::name_of;
@@ -39,13 +41,6 @@ enum WaitCause {
     Port(u32),
     /// An old instance of the other one uses this volume, path or address.
     Data(String),
-}
-
-/// A port that the instances of both definitions bind. The proxy, and no instance, binds the ports of replicas.
-#[must_use]
-pub fn contested_port(old: &AppSpec, new: &AppSpec) -> Option<u32> {
-    let port = mesita_definitions::colliding_ports(new.fixed_ports(), old.fixed_ports()).next()?;
-    Some(port.number)
 }
 
 /// The shortest cycle that begins with a wait.

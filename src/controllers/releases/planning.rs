@@ -20,6 +20,7 @@ use mesita_api::task_labels::{ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
 use mesita_definitions::{AppSpec, Apps, Behavior, check_change, ids};
+use mesita_messages::release_plan::ReleasePlan;
 use mesita_state::{
     Action, AppVersion, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder, ReleaseRecord,
     State, new_version, project_group,
@@ -43,6 +44,8 @@ pub struct PlannedRelease {
     pub plan: Plan,
     /// What it does, for the client.
     pub receipt: Receipt,
+    /// How it does that.
+    pub services: ReleasePlan,
 }
 
 /// Collects the parts of a release.
@@ -62,6 +65,7 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) order: ReleaseOrder,
     /// What happens to each service, by its name.
     pub(super) actions: BTreeMap<String, ServiceAction>,
+    pub(super) plan: ReleasePlan,
     pub(super) warnings: Vec<String>,
     /// The project or app whose routes each service may take, by the id of the service.
     pub(super) route_sources: BTreeMap<String, String>,
@@ -109,6 +113,7 @@ pub fn plan_release(
         versions: BTreeMap::new(),
         order: ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() },
         actions: BTreeMap::new(),
+        plan: ReleasePlan::new(),
         warnings: Vec::new(),
         route_sources: BTreeMap::new(),
         survivors: Vec::new(),
@@ -129,7 +134,8 @@ pub fn plan_release(
     draft.repeat_kept_definitions();
     draft.assign_routes()?;
     draft.check_ports()?;
-    draft.warn_of_left_volumes();
+    draft.plan_left_volumes();
+    draft.plan_replacements();
     draft.finish(deployment_id)
 }
 
@@ -556,7 +562,7 @@ impl ReleaseDraft<'_> {
             monitoring: self.order.monitoring,
             warnings: self.warnings,
         };
-        Ok(PlannedRelease { plan, receipt })
+        Ok(PlannedRelease { plan, receipt, services: self.plan })
     }
 }
 

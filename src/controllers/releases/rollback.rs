@@ -228,7 +228,7 @@ pub(super) fn roll_back_failure(
     let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
     let id = context.rng.uuid().to_string();
     let planned = plan_release(view, view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
-    let PlannedRelease { mut plan, receipt } = planned.map_err(RollbackError::PlanRefused)?;
+    let PlannedRelease { mut plan, receipt, .. } = planned.map_err(RollbackError::PlanRefused)?;
     let mut failure = failure.clone();
     match checked {
         None => {

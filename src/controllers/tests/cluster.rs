@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesita_api::v1::TaskState;
 use mesita_base::time::{Mono, Timestamp};
-use mesita_definitions::{AppSpec, Apps};
+use mesita_definitions::{AppSpec, Apps, Surroundings};
 use mesita_state::{Instance, Reservation, State};
 
 use crate::{
@@ -157,6 +157,15 @@ impl ReleasesView for Cluster {
     }
     fn blocked(&self, _: &str, _: Mono) -> Option<String> {
         None
+    }
+    fn on_nodes(&self, stored: &Arc<AppSpec>) -> Arc<AppSpec> {
+        Arc::clone(stored)
+    }
+    fn surroundings(&self, _: &AppSpec, new: &AppSpec, _: &Apps) -> Surroundings {
+        Surroundings::unknown(new)
+    }
+    fn lacks_quota(&self, _: &AppSpec) -> bool {
+        false
     }
 }
 

@@ -71,6 +71,8 @@ pub(super) struct AppState {
     pub(super) absence: Absence,
     /// An upgrade could not end an old instance to make room, because another replacement was in progress.
     pub(super) awaits_replacement: bool,
+    /// Since when an upgrade has been asking for room without starting an instance.
+    pub(super) room_search_since: Option<Mono>,
 }
 
 impl AppState {

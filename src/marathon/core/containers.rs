@@ -40,14 +40,6 @@ impl Services {
         unused.or_else(|| (1..=u32::MAX).find(|number| !used_by_current.contains(number)))
     }
 
-    /// Whether new instances need the containers of the old ones, because only their tasks are replaced.
-    pub(super) fn restarts_containers(&self, target: &TargetVersion) -> bool {
-        let mut old = self.old_instances(target.app.id(), target.replace_before_ns);
-        old.any(|(_, status)| {
-            status.app.as_ref().is_some_and(|old| self.starts_same_container(old, &target.app))
-        })
-    }
-
     /// Whether an instance of `new` waits for the container of an instance of `old`. Behind the proxy, it gets a new one.
     pub(super) fn starts_same_container(&self, old: &AppSpec, new: &AppSpec) -> bool {
         let has_same_hash =

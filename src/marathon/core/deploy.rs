@@ -11,7 +11,8 @@ use mesita_api::v1::TaskState;
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now};
 use mesita_controllers::{Health, has_outdated_task, held_instances, is_held_by_plan};
-use mesita_definitions::{AppSpec, Behavior, KillSelection};
+use mesita_definitions::{AppSpec, KillSelection, UpgradeLimits, upgrade_limits};
+use mesita_messages::release_plan::Order;
 use mesita_state::Instance;
 
 use super::app_state::AppState;
@@ -48,15 +49,6 @@ struct InstanceGroups<'a> {
     launching: usize,
     /// The master has not reported the state of every instance, so the framework cannot know which ones it may kill.
     has_unconfirmed: bool,
-}
-
-/// Limits of an upgrade.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct UpgradeLimits {
-    /// Instances that must stay healthy.
-    pub(super) min_healthy: usize,
-    /// Instances that may run, old and new ones together.
-    pub(super) max_running: usize,
 }
 
 /// The version of an app that should run now.
@@ -165,6 +157,7 @@ impl Services {
         self.acknowledge_recorded_ends(id, effects);
         self.check_timeouts(id, now, effects);
         let next_image_load = self.request_image_loads(id, now.mono, effects);
+        let room_search_end = self.search_room_without_offers(id, now);
         self.kill_surplus(id, now, effects);
         let next_ping = self.next_peer_check(id, now.mono);
         self.probe(id, now, effects);
@@ -195,7 +188,8 @@ impl Services {
         let in_place_kill = self.in_place_kill_deadline(id, now.mono);
         let instance_deadlines = self.instances_of(id).filter_map(|(_, status)| status.deadline());
         let next = instance_deadlines.chain(delayed).chain(next_failure_check).chain(in_place_kill);
-        let next = next.chain(next_readiness_check).chain(head_start_end).chain(pause_end);
+        let next =
+            next.chain(next_readiness_check).chain(head_start_end).chain(pause_end).chain(room_search_end);
         let next = next.chain(next_image_load).chain(next_ping).chain(next_route_check).chain(turn_end).min();
         let next = next.map(|at| at.max(now.mono.after(MIN_TIMER_DELAY)));
         self.timers.set(&id.to_owned(), next);
@@ -248,8 +242,7 @@ impl Services {
         // Only an upgrade may exceed the number of instances in the definition. Without an upgrade, the framework
         // replaces a killed instance after it has ended, under the same instance id.
         let upgrade = !groups.old.is_empty() || groups.ending_old > 0;
-        let limit =
-            if upgrade { self.upgrade_limits(id, &target).max_running } else { target.app.instances() };
+        let limit = if upgrade { self.upgrade_limits(&target).max_running } else { target.app.instances() };
         let room = limit.saturating_sub(groups.old.len() + groups.ending + new);
         u32::try_from(target.app.instances().saturating_sub(new).min(room)).unwrap_or(u32::MAX)
     }
@@ -318,7 +311,7 @@ impl Services {
         }
         unneeded.extend(groups.replaced.iter().map(|instance| Arc::clone(instance)));
         let served_ns = self.served_version(id).map_or(i64::MAX, |served| served.version_ns);
-        unneeded.extend(surplus(&target.app, self.upgrade_limits(id, target), groups, served_ns));
+        unneeded.extend(surplus(&target.app, self.upgrade_limits(target), groups, served_ns));
         if has_new {
             // Served instances that start again are not broken, and give no further place to a version that was never healthy.
             unneeded.retain(|instance| !self.served_status(instance).is_some_and(InstanceStatus::is_coming));
@@ -326,37 +319,15 @@ impl Services {
         unneeded
     }
 
-    /// Whether an upgrade may end an old instance before its successor runs.
-    pub(super) fn ends_old_instance_first(&self, id: &str, target: &TargetVersion) -> bool {
-        self.upgrade_limits(id, target).min_healthy < target.app.instances() || self.blocking(id).is_some()
-    }
-
     /// How many instances an upgrade keeps healthy, and how many it lets run.
-    fn upgrade_limits(&self, id: &str, target: &TargetVersion) -> UpgradeLimits {
+    fn upgrade_limits(&self, target: &TargetVersion) -> UpgradeLimits {
         if !self.may_launch(&target.app) {
             // No new instance can start, so each old one is still needed.
             return UpgradeLimits { min_healthy: usize::MAX, max_running: usize::MAX };
         }
-        if target.app.behavior() == Some(Behavior::Compose) {
-            return UpgradeLimits { min_healthy: 0, max_running: target.app.instances() };
-        }
-        let ends_first = target.app.replica.is_some()
-            || self.replaces_in_place(id, target)
-            || self.restarts_containers(target);
-        if let Some(policy) = target.app.update_policy() {
-            return self.paced_limits(target, policy, ends_first || target.app.has_persistent_volumes());
-        }
-        if ends_first {
-            let max_running = target.app.instances();
-            return UpgradeLimits { min_healthy: max_running.saturating_sub(1), max_running };
-        }
-        if target.app.has_persistent_volumes() {
-            // A new instance starts where an old one has ended, so at least one must end first (Marathon's rule).
-            let max_running = target.app.instances();
-            let min_healthy = min_healthy(&target.app).min(max_running.saturating_sub(1));
-            return UpgradeLimits { min_healthy, max_running };
-        }
-        UpgradeLimits { min_healthy: min_healthy(&target.app), max_running: max_running(&target.app) }
+        let is_planned =
+            self.replacement(target).is_some_and(|plan| matches!(plan.order, Order::StopFirst(_)));
+        upgrade_limits(&target.app, is_planned || self.is_making_room(target), self.pausing_instances(target))
     }
 
     /// Whether an app is in its desired state, or cannot reach it without another deployment. An app is in its desired
@@ -385,30 +356,6 @@ impl Services {
             && groups.new.len() == desired_instances
             && groups.new.iter().all(|(_, status)| is_ready(status) || has_failed(status))
     }
-}
-
-/// Instances that may run during an upgrade: at least one more than must stay healthy, otherwise the upgrade could
-/// not begin.
-fn max_running(app: &AppSpec) -> usize {
-    let over = part(app, 1.0 + app.definition.upgrade_strategy.maximum_over_capacity, f64::floor);
-    let least = min_healthy(app);
-    if over == least { over.saturating_add(1) } else { over }
-}
-
-fn min_healthy(app: &AppSpec) -> usize {
-    #[cfg(planted)]
-    if planted::has(Bug::UpgradeAtOnce) {
-        return 0;
-    }
-    part(app, app.definition.upgrade_strategy.minimum_health_capacity, f64::ceil)
-}
-
-/// The number of instances times a factor, rounded.
-fn part(app: &AppSpec, factor: f64, round: fn(f64) -> f64) -> usize {
-    let value = round(f64::from(app.definition.instances) * factor).clamp(0.0, f64::from(u32::MAX));
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "clamped just before")]
-    let whole = value as u32;
-    usize::try_from(whole).unwrap_or(usize::MAX)
 }
 
 /// The instances of an app that should be killed now. Old instances of a later version than `served_ns` go first, because

@@ -8,7 +8,7 @@
 //! - the names of a service without data and ports that has a route in the ingress, and
 //! - the ports of a service that expects the PROXY protocol.
 //!
-//! `interruptions` tells the user about the other services.
+//! `mesita_definitions::replacement` decides from this whether an old instance stops first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,24 +18,14 @@ use mesita_api::service_names::network_names;
 use mesita_api::task_labels::{NETWORKS, NetworkSettings, SERVICE, networks};
 use mesita_base::id::NodeId;
 use mesita_definitions::routes::RequestedRoutes;
-use mesita_definitions::{AppSpec, HostPort, Protocols};
+use mesita_definitions::{AppSpec, Apps, HostPort, Protocols};
+use mesita_messages::release_plan::{DirectAddress, PortConflict};
 
-use super::service_names::MAX_COMPARED_AGENTS;
+use super::service_names::{MAX_COMPARED_AGENTS, names_of};
 use super::state::Services;
 
 /// Only root may listen on lower ports.
 const FIRST_UNPRIVILEGED_PORT: u32 = 1_024;
-
-/// Why other containers know the address of a service's container, which its successor therefore needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DirectAddress {
-    /// The service has not asked for the proxy.
-    ByDefault,
-    /// It is in an external network, or in one whose addresses the user manages.
-    ForeignNetwork,
-    /// The proxy cannot have addresses in the engine's networks.
-    NoProxy,
-}
 
 impl Services {
     /// Tells the framework the nodes and the host names of the agents.
@@ -113,21 +103,40 @@ impl Services {
     }
 
     /// A fixed port of an app that an agent offers to tasks. It belongs to one task at a time.
-    pub(super) fn offered_port(&self, app: &AppSpec) -> Option<u32> {
+    fn offered_port(&self, app: &AppSpec) -> Option<u32> {
         let agents = || self.nodes.agents().take(MAX_COMPARED_AGENTS);
         let is_offered = |port: &u32| agents().any(|agent| self.offered_ports.has(agent.id(), *port));
         app.fixed_ports().map(|port| port.number).find(is_offered)
     }
 
+    /// Why two instances of an app on one node cannot both have its fixed ports. `None` if they can.
+    pub(super) fn port_conflict(&self, app: &AppSpec) -> Option<PortConflict> {
+        if self.shares_ports(app) {
+            return None;
+        }
+        Some(if !self.has_one_node || !app.is_service() {
+            PortConflict::OnSameNode
+        } else if self.offered_port(app).is_some() {
+            PortConflict::Offered
+        } else if !has_forwardable_ports(app) {
+            PortConflict::NotForwardable
+        } else if self.proxy_ability() == ProxyAbility::Nothing || app.asks_for_overlap() {
+            PortConflict::NeedsRoot
+        } else {
+            PortConflict::BoundByEngine
+        })
+    }
+
     /// Why other containers may know the addresses of an app's containers. `None` if they know the proxy's, or none.
-    pub(super) fn direct_address(&self, app: &AppSpec) -> Option<DirectAddress> {
+    /// `apps` has the other services of its project.
+    pub(super) fn direct_address(&self, app: &AppSpec, apps: &Apps) -> Option<DirectAddress> {
         if !self.has_one_node || !app.is_service() || self.forwards_names(app) {
             return None;
         }
         if is_named_in_external_network(app) {
             return Some(DirectAddress::ForeignNetwork);
         }
-        if self.service_names(app.id()).is_empty() {
+        if names_of(app, apps.neighbors(app)).is_empty() {
             return None;
         }
         if !has_only_plain_networks(app) {
@@ -138,7 +147,7 @@ impl Services {
         }
         // The user has asked for the overlap, and no service says that it is a client.
         let is_dependency = |other: &AppSpec| other.depends_on.iter().any(|one| one.app_id == app.id());
-        if self.nodes.have_names() && app.starts_first() && !self.neighbours(app.id()).any(is_dependency) {
+        if self.nodes.have_names() && app.starts_first() && !apps.neighbors(app).any(is_dependency) {
             return None;
         }
         Some(DirectAddress::NoProxy)

@@ -2,12 +2,13 @@
 
 use mesita_api::deploy_policy::DEPLOY_POLICY;
 use mesita_api::forwarding::{Forwarding, ProxyAbility};
+use mesita_api::projects::{Apply, ProjectChange, ServiceDefinition};
 use mesita_api::v1::scheduler::call;
 use mesita_base::id::NodeId;
 use serde_json::{Value, json};
 
 use super::departures_tests::Nodes;
-use super::script_tests::{app, check};
+use super::script_tests::{Script, app, check};
 
 const START_FIRST: (&str, &str) = (DEPLOY_POLICY, r#"{"update":{"order":"start-first"}}"#);
 const STOP_FIRST: (&str, &str) = (DEPLOY_POLICY, r#"{"update":{"order":"stop-first"}}"#);
@@ -70,13 +71,23 @@ fn node(ability: ProxyAbility, services: &[Value]) -> Nodes {
     nodes
 }
 
+/// The warnings for a release of one service.
+fn interruptions(nodes: &Nodes, service: &Value) -> Vec<String> {
+    let Script { core, state, now, .. } = &nodes.script;
+    let services = vec![ServiceDefinition { app: service.clone(), ..ServiceDefinition::default() }];
+    let change = ProjectChange::Apply(Apply { services, ..Apply::default() });
+    let planned =
+        core.plan_request(state, "shop", &change, "ada", "next".to_owned(), now.wall).expect("a plan");
+    core.interruptions(&planned.plan, &planned.services)
+}
+
 /// Updates a service beside a database. Returns whether its old instance ends first, and what the user is told.
 fn update(ability: ProxyAbility, web: &Value, db: &Value) -> (bool, String) {
     let mut nodes = node(ability, &[web.clone(), db.clone()]);
     let old = nodes.script.tasks_of("/shop/web");
     assert_eq!(json!(old.len()), web["instances"]);
     let new = [changed(web)];
-    let told = nodes.script.core.interruptions(&nodes.script.plan(&new, &[&["/shop/web"]], true));
+    let told = interruptions(&nodes, &new[0]);
     nodes.script.put(&new);
     let launched = nodes.launch();
     let killed = nodes.script.take_kills();
@@ -105,7 +116,7 @@ fn each_service_that_stops_first_is_named_with_its_reason() {
     for (web, reason) in [
         (
             service("web", &[]),
-            "its names lead straight to its container; with `deploy.update_config.order: start-first`",
+            "its names resolve directly to its container; with `deploy.update_config.order: start-first`",
         ),
         (service("web", &[ROUTE, STOP_FIRST]), "its order is stop-first"),
         (with_volume(service("web", &[ROUTE])), "both would use data"),
@@ -136,7 +147,7 @@ fn without_root_a_service_starts_first_only_if_no_other_one_depends_on_it() {
     nodes.script.put(&[changed(&web)]);
     assert_eq!(nodes.script.take_kills().len(), 1);
     let (stops_first, told) = update(ProxyAbility::Ports, &service("web", &[ROUTE]), &db);
-    assert!(stops_first && told.contains("runs as root beside Docker"), "{told}");
+    assert!(stops_first && told.contains("runs as root on the Docker host"), "{told}");
     let (stops_first, told) = update(ProxyAbility::Nothing, &web, &db);
     assert!(stops_first && told.contains("port 8080, and only a node that runs as root"), "{told}");
     let (stops_first, told) = update(ProxyAbility::Ports, &with_port(web, 80, "tcp"), &db);
@@ -148,8 +159,7 @@ fn a_missing_health_check_and_the_move_of_a_port_are_mentioned() {
     let (_, told) = update(ProxyAbility::Full, &service("web", &[ROUTE]), &service("db", &[]));
     assert!(told.starts_with("web has no health check"), "{told}");
     let nodes = node(ProxyAbility::Full, &[with_port(service("web", &[]), 8080, "tcp")]);
-    let told =
-        |web: Value| nodes.script.core.interruptions(&nodes.script.plan(&[web], &[&["/shop/web"]], true));
+    let told = |web: Value| interruptions(&nodes, &web);
     assert!(told(with_port(service("web", &[START_FIRST]), 8080, "tcp"))[0].contains("this time only"));
     let mut checked = service("web", &[ROUTE]);
     checked["healthChecks"] = json!([check(json!({}))]);

@@ -202,7 +202,7 @@ impl Services {
             load.permissions.extend(permissions.difference(&granted).cloned());
         }
         by_agent.retain(|_, load| !load.images.is_empty() || !load.permissions.is_empty());
-        if by_agent.is_empty() || !self.ends_old_instance_first(id, target) {
+        if by_agent.is_empty() || !self.ends_old_instance_first(target) {
             return Vec::new();
         }
         by_agent.into_values().collect()

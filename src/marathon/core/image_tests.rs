@@ -232,10 +232,11 @@ fn a_load_names_the_login_of_the_app_once_that_secret_exists() {
 }
 
 #[test]
-fn an_app_that_must_make_room_for_its_successor_keeps_running_if_the_pull_fails() {
+fn a_service_that_must_make_room_for_its_successor_keeps_running_if_the_pull_fails() {
     let large = |image: &str| {
         let mut web = stateless(image, 1, &json!({}));
         web["mem"] = json!(3_000);
+        web["labels"]["mesita/project"] = json!("shop");
         web
     };
     let mut nodes = Nodes::running(&[large("web:1")]);

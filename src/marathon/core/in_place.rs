@@ -1,22 +1,11 @@
-//! Upgrades whose new instances have no place beside the old ones.
+//! Stops old instances that are in the way of their replacements, where only offers can show that.
 //!
-//! Marathon starts new instances before it ends old ones. Two servers that write to one data directory destroy the
-//! data, and on a machine with room for only one instance such an upgrade never ends. The framework therefore ends an
-//! old instance first if
+//! [`mesita_definitions::replacement`] decides whether an old instance may stop first. With [`Order::StopFirstIfNeeded`], and for
+//! a service that does not wait for room, that happens only if no offer has room alongside the old instances, but one would
+//! have room in the place of one of them. The framework stops one healthy instance at a time, and only while all new ones are
+//! healthy. Instances on one node that use the same data stop together.
 //!
-//! - old and new use the same host path and one of them writes there ([`shared_data`]),
-//! - they have the same fixed address ([`shared_address`]),
-//! - other services of a compose project may have resolved the name of the old one, so that the new one needs its address
-//!   (`forwarding`),
-//! - they use an external volume that only one machine can attach at a time, or
-//! - no offer has room beside the old instance, but one would have room without it: the old instance holds the host
-//!   port or the resources that the new one needs.
-//!
-//! To make room, the framework ends one healthy instance at a time, and only while all new ones are healthy. So a service
-//! with a published port keeps instances that serve.
-//!
-//! The framework follows any `upgradeStrategy` other than Marathon's default as it is written. An instance that
-//! writes to its machine also returns to that machine, because its data is there.
+//! An instance that writes to its machine also returns to that machine, because its data is there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,17 +16,18 @@ use mesita_api::v1;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::rng::Rng;
-use mesita_base::time::Mono;
+use mesita_base::time::{Mono, Now};
 use mesita_controllers::KnownAgent;
 use mesita_definitions::{
-    AppSpec, HostPort, commonly_used_data, contested_data_or_address, ids, shared_address, shared_data,
-    uses_host_paths, writes_to_host,
+    AppSpec, ids, needed_from_all, replacement, shared_data, uses_host_paths, writes_to_host,
 };
+use mesita_messages::release_plan::{Order, StopCause};
 use mesita_state::{Instance, State};
 
 use super::deploy::{MIN_TIMER_DELAY, TargetVersion};
 use super::instance_status::InstanceStatus;
 use super::matcher::{self, PortUse, Reject, RejectReason};
+use super::placement_failure::offer_of;
 use super::state::Services;
 use super::unreachable::is_bound_by_volumes;
 
@@ -109,6 +99,8 @@ pub(super) struct OldInstances {
     returned: Vec<(String, String)>,
     /// Ids of the instances whose end would give an offer enough room.
     blocking: BTreeSet<String>,
+    /// Whether old and new instances conflict on one node, so that more time would not bring a suitable offer.
+    has_conflict: bool,
 }
 
 struct DataUser {
@@ -118,15 +110,6 @@ struct DataUser {
 }
 
 impl OldInstances {
-    /// Notes an old instance that uses the same data as new ones. Volumes of a single instance do not count if the
-    /// registry has recorded them: then each new instance waits only for the one that it replaces.
-    fn note_data(&mut self, instance: &Instance, old: &AppSpec, new: &AppSpec) {
-        let has_records = !instance.volumes.is_empty();
-        let path = if has_records { commonly_used_data(old, new) } else { shared_data(old, new) };
-        let path = path.filter(|_| !new.overlaps_on_data());
-        self.note_use(instance, path.or_else(|| shared_address(old, new)));
-    }
-
     /// Notes an old instance that has something that new ones on its machine need.
     fn note_use(&mut self, instance: &Instance, path: Option<&str>) {
         if let Some(path) = path {
@@ -165,12 +148,19 @@ impl OldInstances {
             return;
         }
         let users = self.data_users.get(&offer.hostname).map(Vec::as_slice).unwrap_or_default();
-        let (mut left, mut ending) = (left.clone(), BTreeSet::new());
-        for (instance, held) in
-            self.replaceable.iter().filter(|(one, _)| one.agent_id == offer.agent_id.value)
-        {
-            left.add(held);
-            ending.insert(instance.instance_id.clone());
+        let here: Vec<_> =
+            self.replaceable.iter().filter(|(one, _)| one.agent_id == offer.agent_id.value).collect();
+        let is_user = |instance: &Instance| users.iter().any(|user| user.instance_id == instance.instance_id);
+        // All users of the data have to stop. Without any, a single instance must free enough room.
+        let choices: Vec<Vec<_>> = match users {
+            [] => here.into_iter().map(|one| vec![one]).collect(),
+            _ => vec![here.into_iter().filter(|(instance, _)| is_user(instance)).collect()],
+        };
+        for choice in choices {
+            let ending: BTreeSet<String> =
+                choice.iter().map(|(instance, _)| instance.instance_id.clone()).collect();
+            let mut left = left.clone();
+            choice.iter().for_each(|(_, freed)| left.add(freed));
             if users.iter().all(|user| ending.contains(&user.instance_id))
                 && matcher::matches(app, offer, &left, others, PortUse { ending: &ending, ..ports }, rng)
                     .is_ok()
@@ -180,38 +170,14 @@ impl OldInstances {
             }
         }
     }
-
-    /// Whether old instances should end at once, without waiting for other offers: they use the data of new
-    /// instances, or hold a port that new instances request by number.
-    fn is_certain(&self, app: &AppSpec) -> bool {
-        let is_fixed = |number: &u32| app.ports.iter().any(|port| port.host == HostPort::Fixed(*number));
-        let holds_port = |(instance, _): &(Arc<Instance>, Resources)| instance.ports.iter().any(is_fixed);
-        !self.data_users.is_empty()
-            || app.own_volumes_of_instance(1).next().is_some()
-            || self.replaceable.iter().any(holds_port)
-    }
 }
 
 impl Services {
-    /// Whether old instances end before new ones start, one after another.
-    pub(super) fn replaces_in_place(&self, id: &str, target: &TargetVersion) -> bool {
-        if !may_end_old_first(&target.app) {
-            return false;
-        }
-        let ending = self.blocking(id).filter(|blocking| blocking.config_ns == target.replace_before_ns);
-        let makes_room = |instance: &Instance, status: &InstanceStatus| {
-            status.killing
-                && ending.is_some_and(|blocking| blocking.instances.contains(&instance.instance_id))
-        };
-        self.old_instances(id, target.replace_before_ns).any(|(instance, status)| {
-            // The new instance may start on another machine than the old one if only its volume must be free.
-            let is_sure = |old: &Arc<AppSpec>| {
-                let is_needed = || self.direct_address(&target.app).is_some();
-                (contested_data_or_address(old, &target.app).is_some() || is_needed())
-                    && (target.app.has_exclusive_volume() || target.app.fits_in_place_of(old))
-            };
-            makes_room(instance, status) || status.app.as_ref().is_some_and(is_sure)
-        })
+    /// Whether an old instance is stopping to make room.
+    pub(super) fn is_making_room(&self, target: &TargetVersion) -> bool {
+        self.blocking_instances(target)
+            .iter()
+            .any(|one| self.status_of(one).is_some_and(|status| status.killing))
     }
 
     pub(super) fn blocking(&self, id: &str) -> Option<&BlockingInstances> {
@@ -233,7 +199,7 @@ impl Services {
     /// Collects the old instances that limit where new ones may start.
     pub(super) fn old_for_placing(&self, id: &str, target: &TargetVersion) -> OldInstances {
         let mut found = OldInstances::default();
-        if !may_end_old_first(&target.app) {
+        if !target.app.avoids_conflicts() {
             return found;
         }
         if writes_to_host(&target.app) {
@@ -241,18 +207,34 @@ impl Services {
             let own = self.unknown_tasks.iter().filter(|(task_id, _)| task_id.starts_with(&prefix));
             found.returned = own.map(|(task_id, agent_id)| (task_id.clone(), agent_id.clone())).collect();
         }
+        let new = &*target.app;
+        let mut by_version = BTreeMap::new();
+        let mut note = |found: &mut OldInstances, instance: &Instance, old: &AppSpec| {
+            let (plan, needed) = by_version.entry(instance.version_ns).or_insert_with(|| {
+                let surroundings = self.surroundings(old, new, &self.known_apps.apps);
+                (replacement(old, new, surroundings), needed_from_all(old, new, surroundings))
+            });
+            // Unless the registry has recorded which volumes an instance has to itself, a new one may get any of them.
+            let own_volume =
+                shared_data(old, new).filter(|_| instance.volumes.is_empty() && !new.overlaps_on_data());
+            found.note_use(instance, needed.or(own_volume));
+            let has_conflict = plan.order.cause().is_some_and(StopCause::is_conflict);
+            found.has_conflict |= has_conflict;
+            #[cfg(planted)]
+            if planted::has(Bug::StopForRoom) {
+                return true;
+            }
+            plan.order != Order::StartFirst || !plan.waits_for_room
+        };
         // The registry may not have recorded all launches of earlier configurations yet.
         let unrecorded = self.unrecorded(id).filter(|one| one.version_ns < target.new_instances_config_ns);
-        let unrecorded = unrecorded.filter_map(|one| Some((one, self.launched_from(one)?)));
-        unrecorded.for_each(|(instance, old)| found.note_data(instance, &old, &target.app));
+        for (instance, old) in unrecorded.filter_map(|one| Some((one, self.launched_from(one)?))) {
+            note(&mut found, instance, &old);
+        }
         for (instance, status) in self.old_instances(id, target.new_instances_config_ns) {
             let Some(old) = &status.app else { continue };
-            found.note_data(instance, old, &target.app);
-            // Otherwise `replaces_in_place` replaces the instances one after another.
-            if !target.app.fits_in_place_of(old) && self.direct_address(&target.app).is_some() {
-                found.note_use(instance, Some("the address of the service"));
-            }
-            if !status.killing && status.unreachable.is_none() && !status.is_leaving() {
+            let may_stop = note(&mut found, instance, old);
+            if may_stop && !status.killing && status.unreachable.is_none() && !status.is_leaving() {
                 let is_managed = |port: &u32| self.offered_ports.has(&instance.agent_id, *port);
                 let ports = old.used_ports(&instance.ports).map(|port| port.number);
                 let held = old.resources_with(ports.filter(is_managed));
@@ -271,7 +253,7 @@ impl Services {
         if is_known || target.waits || old.blocking.is_empty() {
             return;
         }
-        let at = if old.is_certain(&target.app) { now } else { now.after(ROOM_SEARCH_TIMEOUT) };
+        let at = if old.has_conflict { now } else { now.after(ROOM_SEARCH_TIMEOUT) };
         let frees_data =
             old.data_users.values().flatten().any(|user| old.blocking.contains(&user.instance_id));
         let blocking = BlockingInstances {
@@ -284,6 +266,35 @@ impl Services {
             app.blocking_instances = Some(blocking);
         }
         self.mark_dirty(id);
+    }
+
+    /// Looks for an old instance to stop if an upgrade has received no offer with room for a while. A node that is completely full
+    /// makes no offers, and neither does a master once quota is exhausted. Returns when to look next.
+    pub(super) fn search_room_without_offers(&mut self, id: &str, now: Now) -> Option<Mono> {
+        let target = self.target_version(id)?;
+        let is_stalled = self.blocking(id).is_none()
+            && self.old_instances(id, target.replace_before_ns).next().is_some()
+            && self.may_launch(&target.app)
+            && self.missing(id, now) > 0
+            && !self.is_replacing(&target);
+        let since = &mut self.apps.get_mut(id)?.room_search_since;
+        *since = is_stalled.then(|| since.unwrap_or(now.mono));
+        let end = (*since)?.after(ROOM_SEARCH_TIMEOUT);
+        if end > now.mono {
+            return Some(end);
+        }
+        let (mut old, users) = (self.old_for_placing(id, &target), self.port_users(&[id.to_owned()]));
+        let others = self.constrained_by(id, target.replace_before_ns);
+        let agents = old.replaceable.iter().filter_map(|(instance, _)| self.nodes.get(&instance.agent_id));
+        let offers: Vec<v1::Offer> =
+            agents.filter(|agent| agent.takes_tasks()).map(|agent| offer_of(&agent.info)).collect();
+        let ports = PortUse { offered: &self.offered_ports, users: &users, ending: &BTreeSet::new() };
+        for offer in &offers {
+            old.find_blocking(&target.app, offer, &Resources::new(), &others, ports, &mut self.rng);
+        }
+        // The search has taken its time already.
+        self.note_blocking_instances(&target, OldInstances { has_conflict: true, ..old }, now.mono);
+        None
     }
 
     /// Schedules the stop of an old instance whose port another service of its release is waiting for.
@@ -323,7 +334,7 @@ impl Services {
     }
 
     /// Whether an old instance of an upgrade is ending, a new one is not healthy yet, or the upgrade pauses.
-    fn is_replacing(&self, target: &TargetVersion) -> bool {
+    pub(super) fn is_replacing(&self, target: &TargetVersion) -> bool {
         let id = target.app.id();
         let is_changing = |status: &InstanceStatus| {
             let is_new = status.instance.version_ns >= target.replace_before_ns;
@@ -372,23 +383,6 @@ impl Services {
         if self.blocking(id).is_some_and(is_due) { self.blocking_instances(target) } else { Vec::new() }
     }
 
-    /// Why old instances of an app end before new ones start, if they do.
-    pub(super) fn replacement_reason(&self, id: &str) -> Option<String> {
-        let target = self.target_version(id).filter(|target| self.replaces_in_place(id, target))?;
-        let shared = |status: &InstanceStatus| {
-            contested_data_or_address(status.app.as_ref()?, &target.app).map(str::to_owned)
-        };
-        let path = self.old_instances(id, target.replace_before_ns).find_map(|(_, status)| shared(status));
-        let why = match path {
-            Some(path) => format!("both use {path}"),
-            None if self.direct_address(&target.app).is_some() => {
-                "other services know their addresses".to_owned()
-            }
-            None => "no machine has room for both".to_owned(),
-        };
-        Some(format!("its old instances end before new ones start: {why}"))
-    }
-
     /// Returns when old instances must end to make room. Removes the plan if it no longer applies.
     pub(super) fn in_place_kill_deadline(&mut self, id: &str, now: Mono) -> Option<Mono> {
         let blocking = self.blocking(id)?;
@@ -433,13 +427,4 @@ impl Services {
         );
         Some(RejectReason::UnfulfilledConstraint.because(details))
     }
-}
-
-/// Whether the framework may end old instances of an app before it starts new ones.
-fn may_end_old_first(app: &AppSpec) -> bool {
-    #[cfg(planted)]
-    if planted::has(Bug::ShareData) {
-        return false;
-    }
-    app.has_default_strategy()
 }

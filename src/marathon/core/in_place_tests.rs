@@ -240,9 +240,9 @@ fn a_fixed_port_does_not_block_its_own_replacement() {
 }
 
 #[test]
-fn an_upgrade_succeeds_on_a_machine_with_room_for_one_instance() {
+fn a_service_is_upgraded_on_a_machine_with_room_for_one_instance() {
     let large = |version: u32| {
-        let mut app = app("/web", 1, json!({ "mem": 3_000 }));
+        let mut app = app("/web", 1, json!({ "mem": 3_000, "labels": { "mesita/project": "shop" } }));
         app["cmd"] = json!(format!("serve {version}"));
         app
     };

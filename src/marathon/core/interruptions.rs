@@ -2,26 +2,20 @@
 
 use std::sync::Arc;
 
-use mesita_api::deploy_policy::UpdateOrder;
-use mesita_api::forwarding::ProxyAbility;
 use mesita_api::task_labels::SERVICE;
-use mesita_controllers::{AppsView as _, contested_port};
-use mesita_definitions::{AppSpec, Behavior, contested_data, shared_address};
+use mesita_controllers::AppsView as _;
+use mesita_definitions::AppSpec;
+use mesita_messages::release_plan::{PortConflict, ReleasePlan, StopCause};
 use mesita_state::Plan;
 
 use super::departures::unbound_host_path;
-use super::forwarding::{DirectAddress, has_forwardable_ports};
 use super::nodes::{violated_constraint, with_placement};
 use super::state::Services;
 
-/// The remedy for a service that leaves its names or its ports to the engine.
-const START_FIRST: &str =
-    "with `deploy.update_config.order: start-first`, the proxy of the node takes them over";
-
 impl Services {
-    /// One sentence for each running service whose clients will notice the plan.
-    pub fn interruptions(&self, plan: &Plan) -> Vec<String> {
-        new_configurations(plan).filter_map(|new| self.interruption(&new)).collect()
+    /// One sentence for each running service whose clients will notice a release.
+    pub fn interruptions(&self, change: &Plan, plan: &ReleasePlan) -> Vec<String> {
+        new_configurations(change).filter_map(|new| self.interruption(&new, plan)).collect()
     }
 
     /// One sentence for each service of a deployed project that may start on another node without its data, and for each
@@ -78,18 +72,19 @@ impl Services {
         ))
     }
 
-    fn interruption(&self, new: &AppSpec) -> Option<String> {
+    fn interruption(&self, new: &AppSpec, plan: &ReleasePlan) -> Option<String> {
         let name = new.definition.labels.get(SERVICE)?;
+        let replacement = plan.get(name)?.replacement.as_ref()?;
         let (_, running) = self.instances_of(new.id()).find(|(_, status)| !status.is_over())?;
         let old = running.app.as_deref()?;
-        // A laptop and `mesita compose` stop first as Docker Compose does. Replicas with an identity take turns.
-        let acts_as_compose = new.behavior() == Some(Behavior::Compose);
-        let is_expected = acts_as_compose || !self.nodes.have_names() && !new.starts_first();
-        if is_expected || new.instances() == 0 || new.replica.is_some() {
+        // On a laptop, users expect the interruptions of Docker Compose.
+        if !self.nodes.have_names() && !new.starts_first() {
             return None;
         }
-        if let Some(reason) = self.reason_to_stop_first(old, new) {
-            return Some(format!("{name} stops before its new instance starts: {reason}"));
+        match replacement.order.cause() {
+            Some(StopCause::Compose | StopCause::Replica { .. }) => return None,
+            Some(StopCause::Port(_, PortConflict::OnSameNode)) | None => {}
+            Some(cause) => return Some(format!("{name} stops before its new instance starts: {cause}")),
         }
         if self.has_one_node && self.shares_ports(new) && !self.shares_ports(old) {
             return Some(format!(
@@ -100,56 +95,6 @@ impl Services {
         (has_clients && new.health_checks.is_empty()).then(|| {
             format!("{name} has no health check, so its new instance gets requests as soon as it runs; add a healthcheck")
         })
-    }
-
-    fn reason_to_stop_first(&self, old: &AppSpec, new: &AppSpec) -> Option<String> {
-        if let Some(data) = contested_data(old, new) {
-            return Some(format!("both would use {data}, and two writers can destroy it"));
-        }
-        if new.update_policy().and_then(|policy| policy.order) == Some(UpdateOrder::StopFirst) {
-            return Some("its order is stop-first".to_owned());
-        }
-        if let Some(address) = shared_address(old, new) {
-            return Some(format!("both need the address {address}"));
-        }
-        if let Some(reason) = self.port_reason(old, new) {
-            return Some(reason);
-        }
-        let Some(direct) = self.direct_address(new) else {
-            let is_restart = self.starts_same_container(old, new);
-            return is_restart.then(|| "it starts again in the same container".to_owned());
-        };
-        let cause = match direct {
-            DirectAddress::ByDefault => format!("its names lead straight to its container; {START_FIRST}"),
-            DirectAddress::ForeignNetwork => {
-                "its network is external or has its own address settings".to_owned()
-            }
-            DirectAddress::NoProxy => {
-                "only a node that runs as root beside Docker can forward its names".to_owned()
-            }
-        };
-        Some(format!("other containers may keep its address, because {cause}"))
-    }
-
-    /// Why the only machine has no port for a new instance beside the old one.
-    fn port_reason(&self, old: &AppSpec, new: &AppSpec) -> Option<String> {
-        let number = contested_port(old, new).filter(|_| self.has_one_node)?;
-        if let Some(number) = self.offered_port(new) {
-            return Some(format!(
-                "both need the port {number}, which is among those that the node offers to tasks"
-            ));
-        }
-        if self.shares_ports(new) {
-            return None;
-        }
-        let cause = if !has_forwardable_ports(new) {
-            "the proxy shares only single TCP ports of a bridge network".to_owned()
-        } else if self.proxy_ability() == ProxyAbility::Nothing || new.asks_for_overlap() {
-            "only a node that runs as root beside Docker can share it".to_owned()
-        } else {
-            format!("the engine binds its ports so that it sees the addresses of its clients; {START_FIRST}")
-        };
-        Some(format!("both need the port {number}, and {cause}"))
     }
 }
 

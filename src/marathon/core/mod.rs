@@ -96,6 +96,7 @@ mod recent_ends;
 mod recent_ends_tests;
 mod references;
 mod releases;
+mod replacement;
 mod replicas;
 mod reservations;
 #[cfg(test)]

@@ -4,11 +4,10 @@
 
 use std::time::Duration;
 
-use mesita_api::deploy_policy::{UpdateOrder, UpdatePolicy};
 use mesita_base::time::Mono;
 use mesita_controllers::{has_outdated_task, replicas_of};
 
-use super::deploy::{TargetVersion, UpgradeLimits};
+use super::deploy::TargetVersion;
 use super::instance_status::InstanceStatus;
 use super::state::Services;
 
@@ -25,26 +24,12 @@ pub(super) enum UpdatePause {
 }
 
 impl Services {
-    /// The limits of an upgrade at this pace. `ends_first` says that old and new instances cannot run side by side.
-    pub(super) fn paced_limits(
-        &self,
-        target: &TargetVersion,
-        policy: UpdatePolicy,
-        ends_first: bool,
-    ) -> UpgradeLimits {
-        let instances = target.app.instances();
-        let slots = match usize::try_from(policy.parallelism) {
-            Ok(0) | Err(_) => instances,
-            Ok(slots) => slots.min(instances),
-        };
-        let is_pausing =
-            |status: &&InstanceStatus| policy.delay_ms > 0 && status.update_pause != UpdatePause::Over;
-        let free = slots.saturating_sub(self.ready_successors(target).filter(is_pausing).count());
-        if ends_first || policy.order == Some(UpdateOrder::StopFirst) {
-            UpgradeLimits { min_healthy: instances - free, max_running: instances }
-        } else {
-            UpgradeLimits { min_healthy: instances, max_running: instances + free }
+    /// The number of new instances that still occupy their slots, because the update's `delay` has not passed.
+    pub(super) fn pausing_instances(&self, target: &TargetVersion) -> usize {
+        if target.app.update_policy().is_none_or(|policy| policy.delay_ms == 0) {
+            return 0;
         }
+        self.ready_successors(target).filter(|status| status.update_pause != UpdatePause::Over).count()
     }
 
     fn ready_successors<'a>(&'a self, target: &'a TargetVersion) -> impl Iterator<Item = &'a InstanceStatus> {
@@ -54,8 +39,7 @@ impl Services {
 
     /// Whether the next replacement of an upgrade waits for the `delay` after the last one.
     pub(super) fn is_update_paused(&self, target: &TargetVersion) -> bool {
-        let has_delay = target.app.update_policy().is_some_and(|policy| policy.delay_ms > 0);
-        has_delay && self.ready_successors(target).any(|status| status.update_pause != UpdatePause::Over)
+        self.pausing_instances(target) > 0
     }
 
     /// Begins and ends the pauses of an upgrade. Returns when the next one ends.

@@ -73,6 +73,11 @@ impl Services {
         })
     }
 
+    /// Whether the services of an app's role leave no quota for another instance of it.
+    pub(super) fn lacks_quota(&self, app: &AppSpec) -> bool {
+        self.exceeded_limit(app, running(self.all_statuses())).is_some()
+    }
+
     /// Why quota keeps the missing instances of an app from starting now.
     pub(super) fn quota_reason(&self, id: &str) -> Option<String> {
         let app = self.target_version(id)?.app;

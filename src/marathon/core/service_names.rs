@@ -47,7 +47,7 @@ impl Services {
         self.has_one_node = nodes.all(|node| Some(node) == first);
     }
 
-    pub(super) fn service_names(&self, app_id: &str) -> ServiceNames {
+    fn service_names(&self, app_id: &str) -> ServiceNames {
         match self.app(app_id).filter(|own| own.definition.labels.contains_key(PROJECT)) {
             Some(own) => names_of(own, self.neighbours(app_id)),
             None => ServiceNames::new(),
@@ -74,7 +74,7 @@ fn set_label(task: &mut v1::TaskInfo, name: &str, value: String) {
 }
 
 /// The names that other services of the same project have in the networks of an app.
-fn names_of<'a>(own: &AppSpec, others: impl Iterator<Item = &'a AppSpec>) -> ServiceNames {
+pub(super) fn names_of<'a>(own: &AppSpec, others: impl Iterator<Item = &'a AppSpec>) -> ServiceNames {
     let others =
         others.filter(|other| other.definition.labels.get(PROJECT) == own.definition.labels.get(PROJECT));
     let by_service = |app: &AppSpec, service: &str| {

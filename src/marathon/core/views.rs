@@ -262,6 +262,7 @@ impl Services {
         }
         reasons.extend(self.unreachable_reasons(id));
         reasons.extend(self.queue_reasons(id, now));
+        reasons.extend(self.room_wait_reason(id));
         reasons.extend(self.launch_reasons(id));
         reasons.extend(copy_reasons(self, id, CopyProblems::All));
         reasons.extend(self.volume_reasons(id));

@@ -15,7 +15,7 @@ use mesita_api::interfaces::{
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
 use mesita_api::migration::MigrationRequest;
-use mesita_api::projects::{ProjectChange, ProjectRequest, Receipt, Rollback};
+use mesita_api::projects::{ProjectChange, ProjectRequest, Rollback};
 use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::future::BoxFuture;
@@ -23,6 +23,7 @@ use mesita_base::spawn::BackgroundJobs;
 use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
 use mesita_messages::operations::{BackupOverview, OperationAnswer};
+use mesita_messages::release_plan::PlannedReceipt;
 use mesita_messages::services::{ServiceSummary, ShutdownProgress};
 use mesita_messages::{Document, ServiceStatusApi, TypedResponse};
 use mesita_registry::run::{Registry, run_while_leading};
@@ -214,7 +215,7 @@ impl Handle {
         }
         let mut warning = None;
         if matches!(*change, ProjectChange::Rollback(_)) {
-            let receipt = receipt_of(call(with(&change, true)).await?)?;
+            let receipt = receipt_of(call(with(&change, true)).await?)?.receipt;
             let state = self.registry.view();
             let keys = &self.secrets.keys;
             warning =
@@ -239,9 +240,9 @@ impl Handle {
             );
         }
         let Some(warning) = warning else { return Ok(response) };
-        let mut receipt = receipt_of(response)?;
-        receipt.warnings.push(warning);
-        Ok(TypedResponse::ok(Document::Receipt(receipt)))
+        let mut planned = receipt_of(response)?;
+        planned.receipt.warnings.push(warning);
+        Ok(TypedResponse::ok(Document::Receipt(planned)))
     }
 
     async fn answer(
@@ -285,7 +286,7 @@ impl Handle {
 }
 
 /// Reads the loop's answer to the change of a project.
-fn receipt_of(response: TypedResponse) -> Result<Box<Receipt>, MarathonError> {
+fn receipt_of(response: TypedResponse) -> Result<Box<PlannedReceipt>, MarathonError> {
     match response.document {
         Document::Receipt(receipt) => Ok(receipt),
         _ => Err(wrong_answer()),

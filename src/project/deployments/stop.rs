@@ -111,7 +111,7 @@ async fn remove_keeping_definitions(
     if sent.as_ref().is_err_and(|error| lacks_field(&error.message, "keepsDefinitions")) {
         sent = client.change(&ProjectChange::Stop(selection)).await;
     }
-    Ok(if_allowed(sent)?.map(|receipt| (client, receipt.release)))
+    Ok(if_allowed(sent)?.map(|planned| (client, planned.receipt.release)))
 }
 
 /// Removes services of a compose project as one release, which the cluster finishes even if this program ends. A cluster
@@ -137,10 +137,10 @@ pub async fn delete_project(
     let names = list.iter().map(|service| service.name.clone()).collect();
     let leftovers = Leftovers { one_offs: true, ..Leftovers::default() };
     let removal = Removal { services: Some(names), leftovers, ..Removal::default() };
-    let Some(receipt) = if_allowed(client.change(&ProjectChange::Delete(removal)).await)? else {
+    let Some(planned) = if_allowed(client.change(&ProjectChange::Delete(removal)).await)? else {
         return stop_in_order(services, list, timeout, reporter).await;
     };
-    await_removal(&client, receipt.release, list, timeout, reporter).await
+    await_removal(&client, planned.receipt.release, list, timeout, reporter).await
 }
 
 /// Waits for the verdict on a release that removes the services in `list`.

@@ -16,6 +16,7 @@ use mesita_base::time::Clock as _;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
+use mesita_messages::release_plan::PlannedReceipt;
 
 use super::steps::{Line, Steps};
 use super::{Event, Session};
@@ -52,7 +53,7 @@ impl<'a> Follower<'a> {
         change: &ProjectChange,
     ) -> Result<Self> {
         let since = engine_time();
-        let receipt =
+        let PlannedReceipt { receipt, .. } =
             if session.is_dry_run { client.dry_run(change).await? } else { client.change(change).await? };
         for warning in &receipt.warnings {
             session.reporter.warning(warning);

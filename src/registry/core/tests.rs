@@ -544,6 +544,7 @@ fn large_apps_keep_fewer_versions_once_all_masters_agree() {
                 create: false,
                 group_changes: None,
                 release: None,
+                kept_tasks: Default::default(),
             };
             apply(&mut state, Change::Service(mesita_state::Command::Put(Box::new(plan))));
         }

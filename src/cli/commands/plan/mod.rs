@@ -26,6 +26,7 @@ use mesita_compose::{apps, reader};
 use mesita_definitions::routes::TAKES_ROUTES_FROM;
 use mesita_definitions::{AppSpec, Group, check_reserved, ids, needed_secrets, role_of_group};
 use mesita_images::for_nodes::ChosenImages;
+use mesita_messages::release_plan::PlannedReceipt;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
 use mesita_project::rollout::Rollout;
@@ -103,9 +104,9 @@ pub(crate) async fn of_definitions(
         restarts.new_images = machines.new_images();
         take_routes(&mut apps, route_source);
         match Box::pin(rollout.dry_run(&cluster.client, &apps)).await {
-            Ok(Some(receipt)) => {
-                warnings.extend(receipt.warnings);
-                decided = Some(receipt.actions);
+            Ok(Some(mut planned)) => {
+                warnings.append(&mut planned.receipt.warnings);
+                decided = Some(planned);
             }
             Ok(None) => {}
             Err(error) => warnings.push(format!("the cluster would not accept this deployment: {error}")),
@@ -119,12 +120,9 @@ pub(crate) async fn of_definitions(
     warnings.extend(wanted.iter().filter_map(|(_, app)| refusal(current.get(&app.id)?, app)));
     let pods = pods.services(&restarts.rebuilt);
     let mut services = planned_apps(&wanted, &current, restarts);
-    for service in &mut services {
-        let action = decided.as_ref().and_then(|actions| actions.get(&service.summary.name));
-        // The cluster learns of changed secrets only when the deployment stores them.
-        if let Some(action) = action.filter(|_| machines.changed_secrets.is_empty()) {
-            follow_cluster(service, *action);
-        }
+    // The cluster learns of changed secrets only when the deployment stores them.
+    if let Some(planned) = decided.filter(|_| machines.changed_secrets.is_empty()) {
+        services.iter_mut().for_each(|service| follow_cluster(service, &planned));
     }
     services.extend(pods);
     let running = cluster.iter().flat_map(|cluster| &cluster.services);
@@ -145,12 +143,17 @@ pub(super) fn take_routes(apps: &mut [Workload], source: Option<&str>) {
     }
 }
 
-/// Lets the answer of the cluster overrule the comparison, which only explains it.
-fn follow_cluster(service: &mut PlannedService, action: ServiceAction) {
+/// Shows the cluster's plan for a service. The comparison only explains it.
+fn follow_cluster(service: &mut PlannedService, planned: &PlannedReceipt) {
+    let name = &service.summary.name;
+    let Some(&action) = planned.receipt.actions.get(name) else { return };
     service.action = shown_action(action);
     if !matches!(action, ServiceAction::Recreate | ServiceAction::Restart) {
         service.changes.retain(|change| !change.replaces_instances());
         service.replacement = None;
+    }
+    if let Some(plan) = &planned.plan {
+        service.replacement = plan.get(name).and_then(|planned| planned.replacement.clone());
     }
 }
 
@@ -480,7 +483,9 @@ mod tests {
         ] {
             let mut service =
                 planned(ServiceSummary::default(), &app("a"), Some(&app("b")), &Restarts::default());
-            follow_cluster(&mut service, action);
+            let mut of_older_cluster = PlannedReceipt::default();
+            of_older_cluster.receipt.actions.insert(String::new(), action);
+            follow_cluster(&mut service, &of_older_cluster);
             assert_eq!(
                 [service.replacement.is_some(), !service.changes.is_empty()],
                 [is_replaced; 2],

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use mesita_base::time::{Mono, Timestamp};
 use mesita_controllers::{
     AppsView, ClusterView, EndedInstance, Eviction, EvictionView, InstanceView, Items, KnownAgent, Nodes,
-    OperationsView, PlacementView, Records, ReleasesView, VolumesView,
+    OperationsView, PlacementView, Records, ReleasesView, Scale, VolumesView,
 };
-use mesita_definitions::{AppSpec, Apps};
+use mesita_definitions::{AppSpec, Apps, Surroundings};
 use mesita_state::{Instance, Reservation, State};
 
 use crate::core::Services;
 use crate::core::departures::Departure;
 use crate::core::instance_status::InstanceStatus;
+use crate::core::nodes::with_placement;
 use crate::core::placement_failure::{offer_of, planned_instance, refusal};
 use crate::core::spread::GroupCounts;
 use crate::core::unreachable::has_data_on_machine;
@@ -160,6 +161,19 @@ impl ReleasesView for Services {
 
     fn blocked(&self, id: &str, now: Mono) -> Option<String> {
         self.blocked(id, now)
+    }
+
+    fn on_nodes(&self, stored: &Arc<AppSpec>) -> Arc<AppSpec> {
+        let placed = with_placement(&self.nodes, self.state.images(), stored, self.has_one_node);
+        Scale::apply(self.records.scale(stored.id()), placed)
+    }
+
+    fn surroundings(&self, old: &AppSpec, new: &AppSpec, apps: &Apps) -> Surroundings {
+        self.surroundings(old, new, apps)
+    }
+
+    fn lacks_quota(&self, app: &AppSpec) -> bool {
+        self.lacks_quota(app)
     }
 }
 

@@ -564,6 +564,7 @@ impl Model {
             create: false,
             group_changes,
             release: None,
+            kept_tasks: BTreeMap::new(),
         })
     }
 

@@ -5,6 +5,7 @@ use mesita_api::marathon::{App, Done, MarathonError};
 use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
 use mesita_base::limits;
 use mesita_definitions::AppSpec;
+use mesita_messages::release_plan::PlannedReceipt;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::{RECORDS_PROJECTS, TAKES_LARGE_RELEASES};
 use mesita_state::{Command, Plan, State, project_group};
@@ -47,14 +48,14 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
             let has_several_services =
                 matches!(&*change, ProjectChange::Apply(apply) if apply.services.len() > 1);
             let deployed_group = has_several_services.then(|| project_group(&name));
-            let PlannedRelease { plan, mut receipt } = plan(&name, *change, &author, context)?;
+            let PlannedRelease { plan, mut receipt, services } = plan(&name, *change, &author, context)?;
             check_size(&name, &plan, context.registry.version())?;
             if has_several_services {
                 receipt.warnings.extend(context.core.isolated_nodes_warning());
             }
-            receipt.warnings.extend(context.core.interruptions(&plan));
+            receipt.warnings.extend(context.core.interruptions(&plan, &services));
             receipt.warnings.extend(context.core.data_warnings(deployed_group.as_deref(), &plan));
-            let receipt = Document::Receipt(Box::new(receipt));
+            let receipt = Document::Receipt(Box::new(PlannedReceipt { receipt, plan: Some(services) }));
             if !is_dry_run {
                 check_pinned_images(&plan, context.state)?;
                 let (deployment_id, version) = (plan.deployment_id.clone(), plan.version);
@@ -157,6 +158,7 @@ mod tests {
             force: false,
             create: false,
             group_changes: None,
+            kept_tasks: Default::default(),
             release: Some(NewRelease { release, ..NewRelease::default() }),
         }
     }
