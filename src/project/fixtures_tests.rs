@@ -7,6 +7,7 @@ use mesita_api::marathon::App;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, ProgressDisplay, Reporter};
+use mesita_compose::reader::{Loaded, Request};
 use mesita_definitions::{UnknownKeys, read};
 use serde_json::Value;
 
@@ -53,4 +54,12 @@ pub(crate) async fn serve(routes: Router) -> MarathonClient {
     let target = Target::at(format!("http://{}", listener.local_addr().expect("an address")));
     tokio::spawn(async move { axum::serve(listener, routes).await });
     MarathonClient::new(&target).expect("a valid address")
+}
+
+/// The project `shop` with these keys in its compose file.
+pub(crate) fn loaded(text: &str) -> Loaded {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
+    let request = Request { current_directory: folder.path().to_owned(), ..Request::default() };
+    mesita_client::local::folder::load(&request).expect("a valid file")
 }

@@ -1,13 +1,9 @@
 //! Projects in the client: from their files to the releases that a cluster carries through. This crate parses no arguments, and
 //! tells the user things only through a [`mesita_client::Reporter`].
 //!
-//! [`operations`] applies, stops, starts and removes projects for `mesita compose`. `mesita up` and `deploy` take this way:
-//!
-//! 1. [`sources::Sources::read`] reads the compose files or the Marathon definitions.
-//! 2. For a compose project, [`start::Start::prepare`] finds its cluster, and checks that no other owner runs it.
-//! 3. `sources::Definitions::into_apps_for` has `mesita_images` build and pull the images, and makes
-//!    typed definitions ([`workload::Workload`]).
-//! 4. [`apply::DeploymentPlan::send`] sends them, and [`deployments::wait::settled`] waits for the verdict.
+//! [`pipeline`] describes the steps that all deploying commands share. [`operations`] adds what is specific to `mesita compose`, and
+//! displays the progress as Docker Compose does. [`apply`] and [`deployments::wait`] do the same for `mesita up`, `deploy` and tests,
+//! and also send Marathon files to `/v2`.
 //!
 //! [`run`] starts the task of `mesita run` on any node, and [`operations::PreparedRun`] that of `mesita compose run`.
 
@@ -16,12 +12,14 @@ pub mod apply;
 pub mod cluster_finder;
 pub mod cluster_search;
 pub mod compose_apps;
+mod compose_rules;
 pub mod containers;
 pub mod deploy_queue;
 pub mod deployments;
 pub mod down;
 #[cfg(test)]
 mod fixtures_tests;
+mod following;
 pub mod foreign_owner;
 pub mod generated_files;
 pub mod leftovers;
@@ -30,6 +28,7 @@ pub mod one_off;
 pub mod operations;
 pub mod orphans;
 pub mod owners;
+pub mod pipeline;
 pub mod release;
 mod replaced_secrets;
 pub mod rollout;

@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::kept_container::compose_labels;
-use mesita_api::projects::{Apply, Goal, ProjectChange, Receipt, Recreate, ServiceDefinition};
+use mesita_api::projects::{Apply, Goal, Receipt, ServiceDefinition};
 use mesita_api::task_labels::PROJECT;
-use mesita_api::{backup_policy, jobs, replicas};
-use mesita_client::older_clusters::lacks_field;
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::Loaded;
 use mesita_messages::release_plan::PlannedReceipt;
-use mesita_registry::core::{RECORDS_COPIES, RECORDS_PROJECTS};
+use serde_json::json;
 
 use super::app_files::shared_route_warnings;
 use super::orphans::OrphanPolicy;
+use super::pipeline::{PreparedRelease, SentRelease, check_masters_know};
 use super::release::{self, ReleaseOptions};
 use super::replaced_secrets::ReplacedSecrets;
 use super::shipment::ProjectSecrets;
@@ -75,42 +74,25 @@ impl Rollout {
         timeout: Duration,
         reporter: &dyn Reporter,
     ) -> Result<SentApps> {
-        check_masters_know(services, apps, reporter).await?;
-        if let Some((loaded, client)) = self.project_for(services, apps).await? {
-            let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
-            let mut apply = Apply {
-                waits_its_turn: !force,
-                rolls_back: self.rolls_back,
-                monitor_ms: self.monitor.map(millis),
-                min_run_ms: Some(millis(self.min_run)),
-                timeout_seconds: Some(timeout.as_secs()),
-                ..self.request(loaded, &client, apps).await?
-            };
-            let replaced = Box::pin(self.secrets.store_for(&client, &apply)).await?;
-            let list = services.list().await?;
-            let mut sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
-            // An earlier version knows no minimum run time. Its verdict then counts only for a monitored release.
-            if sent.as_ref().is_err_and(|error| lacks_field(&error.message, "minRunMs")) {
-                apply.min_run_ms = None;
-                sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
-            }
-            if let Some((change, receipt)) = if_allowed(sent)? {
-                self.orphans.report(&list, reporter);
-                for warning in &receipt.warnings {
-                    reporter.warning(warning);
+        match self.project_for(services, apps).await? {
+            Some((loaded, client)) => {
+                let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+                let apply = Apply {
+                    waits_its_turn: !force,
+                    rolls_back: self.rolls_back,
+                    monitor_ms: self.monitor.map(millis),
+                    min_run_ms: Some(millis(self.min_run)),
+                    timeout_seconds: Some(timeout.as_secs()),
+                    ..self.request(loaded, apps).await?
+                };
+                let release = PreparedRelease { apply, apps, secrets: &self.secrets };
+                let sending = self.send_release(release, &loaded.project.name, &client, reporter);
+                if let Some(sent) = if_allowed(Box::pin(sending).await)? {
+                    return Ok(sent);
                 }
-                let untouched = untouched_apps(&apply, &receipt);
-                let rolls_back = receipt.monitoring.as_ref().is_some_and(|monitoring| monitoring.rolls_back);
-                let secrets = if rolls_back { replaced } else { ReplacedSecrets::default() };
-                let longest =
-                    receipt.monitoring.and_then(|monitoring| monitoring.periods_ms.into_values().max());
-                let project = loaded.project.name.clone();
-                let monitor = longest.map(Duration::from_millis);
-                let release = AwaitedRelease { project, number: receipt.release, monitor };
-                let verdict_counts = monitor.is_some() || apply.min_run_ms.is_some();
-                let release = if verdict_counts { Some(release) } else { None };
-                let change = Change { release, min_run: self.min_run, untouched, ..change };
-                return Ok(SentApps { change, secrets });
+            }
+            None => {
+                check_masters_know(services, apps).await?.iter().for_each(|warning| reporter.warning(warning))
             }
         }
         if self.rolls_back || self.monitor.is_some() {
@@ -132,8 +114,42 @@ impl Rollout {
         })
     }
 
-    /// What the cluster would answer to `Rollout::send`. `None` if that would use `/v2`, which has no dry run, or if the request
-    /// is not known without an engine.
+    /// Sends a release, and describes it for the progress lines.
+    async fn send_release(
+        &self,
+        release: PreparedRelease<'_>,
+        project: &str,
+        client: &ProjectClient,
+        reporter: &dyn Reporter,
+    ) -> Result<SentApps> {
+        let list = client.services().list().await?;
+        let documents: Vec<_> = release.apply.services.iter().map(|service| service.app.clone()).collect();
+        let warnings = client.services().unapplied_changes(&documents, &list).await?;
+        let SentRelease { apply, planned, replaced_secrets } = release.send(client, false, reporter).await?;
+        warnings.iter().for_each(|warning| reporter.warning(warning));
+        self.orphans.report(&list, reporter);
+        let receipt = planned.receipt;
+        let monitoring = receipt.monitoring.as_ref();
+        let rolls_back = monitoring.is_some_and(|monitoring| monitoring.rolls_back);
+        let longest = monitoring.and_then(|monitoring| monitoring.periods_ms.values().max());
+        let monitor = longest.copied().map(Duration::from_millis);
+        // Without a minimum run time, the verdict of an earlier version counts only for a monitored release.
+        let verdict_counts = monitor.is_some() || apply.min_run_ms.is_some();
+        let release = AwaitedRelease { project: project.to_owned(), number: receipt.release, monitor };
+        let change = Change {
+            release: verdict_counts.then_some(release),
+            min_run: self.min_run,
+            untouched: untouched_apps(&apply, &receipt),
+            ..Change::of_apps(&json!(receipt), &documents, &list)?
+        };
+        Ok(SentApps {
+            change,
+            secrets: if rolls_back { replaced_secrets } else { ReplacedSecrets::default() },
+        })
+    }
+
+    /// The cluster's plan for `Rollout::send`. `None` if that would use `/v2`, which has no dry
+    /// run, or if the request is not known without an engine.
     ///
     /// # Errors
     /// The cluster would refuse the apps, or does not answer.
@@ -143,13 +159,15 @@ impl Rollout {
         apps: &[Workload],
     ) -> Result<Option<PlannedReceipt>> {
         let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
-        match self.request(loaded, &client, apps).await {
-            Ok(apply) => if_allowed(client.dry_run(&ProjectChange::Apply(apply)).await),
+        let apply = match self.request(loaded, apps).await {
+            Ok(apply) => apply,
             Err(error) => {
                 tracing::debug!("there is no dry run: {error}");
-                Ok(None)
+                return Ok(None);
             }
-        }
+        };
+        let release = PreparedRelease { apply, apps, secrets: &self.secrets };
+        Ok(if_allowed(Box::pin(release.submit(&client, true)).await)?.map(|sent| sent.planned))
     }
 
     /// The project and its client, if the apps can go as one release: all belong to it, and the cluster has the API for projects.
@@ -170,83 +188,18 @@ impl Rollout {
     }
 
     /// The request for that release.
-    async fn request(&self, loaded: &Loaded, client: &ProjectClient, apps: &[Workload]) -> Result<Apply> {
+    async fn request(&self, loaded: &Loaded, apps: &[Workload]) -> Result<Apply> {
         let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
         let options = ReleaseOptions { goal: Goal::Settled, labels, ..ReleaseOptions::default() };
         let mut apply = release::assemble(loaded, apps.to_vec(), &options).await?;
         apply.remove_all_but = self.orphans.kept_services();
-        replace_outdated(client, apps, &mut apply).await?;
         Ok(apply)
     }
-}
-
-/// Looks for labels that a master of an earlier version would store and ignore, and warns of those that can wait for the upgrade.
-///
-/// # Errors
-/// Replicas would run without their names and roles, or the cluster does not answer.
-pub(crate) async fn check_masters_know(
-    services: &MarathonClient,
-    apps: &[Workload],
-    reporter: &dyn Reporter,
-) -> Result<()> {
-    // Each label, the command version since which masters act on it, and its key in compose files.
-    let mut used = vec![
-        (replicas::TEMPLATES, RECORDS_COPIES, "x-mesita.templates"),
-        (backup_policy::BACKUPS, RECORDS_COPIES, "x-mesita.backup"),
-        (jobs::SCHEDULE, RECORDS_PROJECTS, "x-mesita.schedule"),
-    ];
-    used.retain(|(label, ..)| apps.iter().any(|app| app.label(label).is_some()));
-    if used.is_empty() {
-        return Ok(());
-    }
-    let version = services.command_version().await?;
-    for (label, _, feature) in used.into_iter().filter(|(_, since, _)| version < *since) {
-        let problem =
-            format!("the cluster has an earlier version, which ignores {feature}; upgrade all its nodes");
-        if label == replicas::TEMPLATES {
-            return Err(ClientError::new(problem));
-        }
-        reporter.warning(&problem);
-    }
-    Ok(())
 }
 
 /// The compose files of a project, with commas. Other tools pass them back with `-f`, so their order counts.
 pub fn config_files(loaded: &Loaded) -> String {
     loaded.merged_files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
-}
-
-/// Asks for new containers for services that were deployed through `/v2`, if their image or one of their files has changed
-/// since. The cluster does not know the inputs of such a service. `apps` are those from which `apply` was made: unlike the request,
-/// they still say when their files changed.
-///
-/// # Errors
-/// The cluster does not answer.
-pub(crate) async fn replace_outdated(
-    client: &ProjectClient,
-    apps: &[Workload],
-    apply: &mut Apply,
-) -> Result<()> {
-    let Some(status) = client.status().await? else { return Ok(()) };
-    // Only a release names the containers of its tasks.
-    let of_v2 =
-        status.services.values().filter(|service| service.tasks.iter().any(|task| task.container.is_none()));
-    let of_v2 = documents(of_v2.filter_map(|service| apps.iter().find(|app| app.id() == service.app_id)));
-    if of_v2.is_empty() {
-        return Ok(());
-    }
-    let services = client.services();
-    let list = client.services().list().await?;
-    let mut outdated = services.apps_with_rebuilt_images(&of_v2, &list).await?;
-    outdated.extend(services.apps_with_changed_files(&of_v2, &list).await?);
-    for service in &mut apply.services {
-        if service.recreate == Recreate::IfChanged
-            && outdated.iter().any(|id| id == release::app_id_of(service))
-        {
-            service.recreate = Recreate::Always;
-        }
-    }
-    Ok(())
 }
 
 /// The IDs of the apps in a request that its release does not change.
@@ -255,7 +208,3 @@ fn untouched_apps(apply: &Apply, receipt: &Receipt) -> Vec<String> {
         |service: &&ServiceDefinition| !receipt.changes.contains_key(release::service_name(service));
     apply.services.iter().filter(is_untouched).map(|one| release::app_id_of(one).to_owned()).collect()
 }
-
-#[cfg(test)]
-#[path = "rollout_tests.rs"]
-mod tests;

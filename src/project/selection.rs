@@ -1,10 +1,9 @@
 //! Chooses the services of a compose project that a command means. All commands do so here, so a service has the same app
 //! whichever of them starts it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use mesita_client::services::replica_sets::ReplicaSets;
-use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::NetworkMode;
 use mesita_compose::reader::{Project, needed_services};
 
@@ -55,43 +54,18 @@ fn keep_link_names(project: &mut Project) {
     }
 }
 
-/// Refuses a `container_name` that several containers would get.
-pub(crate) fn check_container_names(project: &Project) -> Result<()> {
-    let mut owners = BTreeMap::new();
-    for (name, service) in project.services.iter().filter(|(_, service)| service.replicas > 0) {
-        let Some(container) = &service.container_name else { continue };
-        let problem = match owners.insert(container, name) {
-            Some(other) => {
-                format!("services.{name}: container name {container:?} is already in use by {other}")
-            }
-            None if service.replicas > 1 => {
-                format!(
-                    "{name} has the container name {container:?}, so it cannot have {} containers",
-                    service.replicas
-                )
-            }
-            None => continue,
-        };
-        return Err(ClientError::usage(problem).hint("remove `container_name`, or choose another one"));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use mesita_api::task_labels::{DEPENDS_ON, SERVICE};
-    use mesita_client::local::folder;
     use mesita_compose::apps;
-    use mesita_compose::reader::Request;
     use serde_json::{Value, json};
 
     use super::*;
 
     fn project(text: &str) -> Project {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
-        let request = Request { current_directory: folder.path().to_owned(), ..Request::default() };
-        folder::load(&request).expect("a valid file").project
+        crate::fixtures_tests::loaded(text).project
     }
 
     fn app_of(project: &Project, service: &str) -> Value {
@@ -131,15 +105,5 @@ mod tests {
         let mut part = whole.clone();
         select(&mut part, &["web".to_owned()], false);
         assert_eq!(app_of(&part, "web")["container"], app_of(&whole, "web")["container"]);
-    }
-
-    #[test]
-    fn a_container_name_serves_one_container() {
-        let mut twins =
-            project("services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}");
-        let error = check_container_names(&twins).expect_err("one name for two");
-        assert!(error.message.contains(r#"container name "x" is already in use"#), "{error}");
-        select(&mut twins, &["b".to_owned()], true);
-        assert_eq!(check_container_names(&twins), Ok(()));
     }
 }

@@ -8,6 +8,7 @@ use mesita_client::{Exit, Result};
 use mesita_messages::release_image::with_short_digests;
 use mesita_messages::release_plan::PlannedReceipt;
 use mesita_project::deployments::wait;
+use mesita_project::pipeline;
 use serde_json::json;
 
 use super::releases::change_text;
@@ -32,11 +33,8 @@ pub(crate) struct Rollback {
 pub(crate) async fn rollback(arguments: Rollback, target: &Target, printer: Printer) -> Result<Exit> {
     let (project, client) = ProjectClient::of_target(target).await?;
     let request = ProjectChange::Rollback(projects::Rollback { release: arguments.number });
-    let PlannedReceipt { receipt, plan } = match arguments.dry_run {
-        true => client.dry_run(&request).await?,
-        false => client.change(&request).await?,
-    };
-    receipt.warnings.iter().for_each(|warning| printer.warning(warning));
+    let PlannedReceipt { receipt, plan } =
+        pipeline::send(&client, &request, arguments.dry_run, &printer).await?;
     let waits = !arguments.dry_run && !arguments.detach;
     if waits {
         let mut interrupt = Interrupt::install()?;

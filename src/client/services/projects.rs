@@ -50,11 +50,6 @@ impl ProjectClient {
         &self.services
     }
 
-    /// The path and the query with which this user applies services.
-    pub fn apply_path(&self) -> String {
-        format!("{}?{}", self.path, author_query())
-    }
-
     /// Whether the cluster has this API. Clusters of earlier versions, and Marathon, only have `/v2`.
     ///
     /// # Errors
@@ -107,7 +102,10 @@ impl ProjectClient {
     async fn send(&self, change: &ProjectChange, query: &str) -> Result<PlannedReceipt> {
         let (operation, body) = match change {
             ProjectChange::Apply(apply) => {
-                return self.read(self.client.put(&format!("{}{query}", self.path), &json!(apply)).await?);
+                let reply = self.client.put(&format!("{}{query}", self.path), &json!(apply)).await?;
+                let ids: Vec<&str> =
+                    apply.services.iter().filter_map(|service| service.app["id"].as_str()).collect();
+                return typed(self.services.check_unlocked(reply, &ids, "mesita deploy --force").await?);
             }
             ProjectChange::Start(selection) => ("start", json!(selection)),
             ProjectChange::Stop(selection) => ("stop", json!(selection)),

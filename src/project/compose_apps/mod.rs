@@ -40,6 +40,10 @@ pub(crate) fn check_early(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Ve
     for warning in summaries(loaded.warnings.iter().chain(&early.warnings)) {
         reporter.warning(&warning);
     }
+    // Earlier versions deployed such files, so they are still accepted.
+    if let Err(mistake) = crate::compose_rules::check(&loaded.project) {
+        reporter.warning(&format!("{}; Docker Compose rejects this", mistake.message));
+    }
     Ok(early.warnings)
 }
 

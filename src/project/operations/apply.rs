@@ -28,12 +28,13 @@ use crate::containers::{
 };
 use crate::generated_files::GeneratedFiles;
 use crate::local::project_lock::ProjectLock;
+use crate::pipeline::PreparedRelease;
 use crate::release::{self, OwnResources, ReleaseOptions};
-use crate::selection::{check_container_names, select};
+use crate::selection::select;
 use crate::shipment::ProjectSecrets;
 use crate::sources::Definitions;
 use crate::workload::Workload;
-use crate::{cluster_search, rollout, start, volume_origin};
+use crate::{cluster_search, compose_rules, rollout, start, volume_origin};
 
 /// What a command asks for. The default brings all enabled services up to date, and starts them.
 #[derive(Clone, Debug, Default)]
@@ -117,8 +118,7 @@ impl<'a> PreparedApply<'a> {
         if loaded.project.services.is_empty() && !session.has_all_resources {
             return Err(ClientError::new("no service selected"));
         }
-        check_container_names(&loaded.project)?;
-        prerequisites::check_start_intervals(&loaded.project)?;
+        compose_rules::check(&loaded.project)?;
         let project = Project::of_compose(loaded.project.name.clone(), &loaded.project.folder);
         let engine = ProjectContainers::connect_for(&project, session.cluster).await?;
         let containers = engine.list().await?;
@@ -233,12 +233,10 @@ impl<'a> PreparedApply<'a> {
             follow::report(self.session, self.steps(&actions, connection).finish());
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
-        let mut apply = self.apply.clone();
-        Box::pin(rollout::check_masters_know(client.services(), &self.apps, self.session.reporter)).await?;
-        Box::pin(rollout::replace_outdated(client, &self.apps, &mut apply)).await?;
-        Box::pin(self.secrets.store_for(client, &apply)).await?;
-        let change = ProjectChange::Apply(apply);
-        let mut follower = Follower::send(self.session, client, &self.engine, &self.graph, &change).await?;
+        let mut follower = Follower::new(self.session, client, &self.engine, &self.graph);
+        let release = PreparedRelease { apply: self.apply.clone(), apps: &self.apps, secrets: &self.secrets };
+        let sent = Box::pin(release.send(client, self.session.is_dry_run, self.session.reporter)).await?;
+        follower.receipt = sent.planned.receipt;
         drop(lock);
         if connection.found.as_ref().is_some_and(|found| found.cluster.own.is_some()) {
             self.note_local_ports(&follower.receipt.actions);

@@ -159,7 +159,10 @@ impl<'a> ExistingProject<'a> {
     /// Sends a change to the cluster. `None` if no cluster has the project.
     async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>> {
         let (Some(found), Some(_)) = (&self.found, &self.status) else { return Ok(None) };
-        Follower::send(self.session, &found.client, &self.engine, &self.graph, change).await.map(Some)
+        let Session { is_dry_run, reporter, .. } = self.session;
+        let mut follower = Follower::new(self.session, &found.client, &self.engine, &self.graph);
+        follower.receipt = crate::pipeline::send(&found.client, change, is_dry_run, reporter).await?.receipt;
+        Ok(Some(follower))
     }
 
     /// Tells the follower which progress lines to await for each container that the cluster is going to change.

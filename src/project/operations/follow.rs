@@ -10,17 +10,17 @@ use bollard::models::{EventMessage, EventMessageTypeEnum};
 use bollard::query_parameters::EventsOptions;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
-use mesita_api::projects::{FailureCause, ProjectChange, Receipt, ReleaseFailure, Verdict};
+use mesita_api::projects::{FailureCause, Receipt, ReleaseFailure, Verdict};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
-use mesita_messages::release_plan::PlannedReceipt;
 
 use super::steps::{Line, Steps};
 use super::{Event, Session};
 use crate::containers::{ProjectContainers, ResourceKind, ServiceGraph};
+use crate::following::{self, Followed};
 
 /// Time after which the command says why a service has not started, and the interval at which it asks again.
 const REASONS_INTERVAL: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ const LAST_EVENTS_TIMEOUT: Duration = Duration::from_millis(200);
 /// The events of the engine that progress lines follow from.
 const ACTIONS: [&str; 6] = ["create", "rename", "start", "kill", "die", "destroy"];
 
-/// Sends a change, and follows its release.
+/// Displays the progress of a release as Docker Compose does.
 pub(super) struct Follower<'a> {
     session: Session<'a>,
     client: &'a ProjectClient,
@@ -44,21 +44,23 @@ pub(super) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    /// Sends the request. The caller then adds the steps that follow from the receipt.
-    pub(super) async fn send(
+    /// Call this before sending the request, so that no event of the engine is missed. Then set the receipt, and the steps that
+    /// follow from it.
+    pub(super) fn new(
         session: Session<'a>,
         client: &'a ProjectClient,
         engine: &'a ProjectContainers,
         graph: &'a ServiceGraph,
-        change: &ProjectChange,
-    ) -> Result<Self> {
-        let since = engine_time();
-        let PlannedReceipt { receipt, .. } =
-            if session.is_dry_run { client.dry_run(change).await? } else { client.change(change).await? };
-        for warning in &receipt.warnings {
-            session.reporter.warning(warning);
+    ) -> Self {
+        Self {
+            session,
+            client,
+            engine,
+            graph,
+            since: engine_time(),
+            receipt: Receipt::default(),
+            steps: Steps::default(),
         }
-        Ok(Self { session, client, engine, graph, since, receipt, steps: Steps::default() })
     }
 
     /// Reports lines until the cluster has reached a verdict.
@@ -70,13 +72,11 @@ impl<'a> Follower<'a> {
         let client = self.client;
         let session = self.session;
         let engine = self.engine;
-        let verdict = tokio::select! {
-            verdict = client.verdict(self.receipt.release) => verdict?,
-            never = explain_delays(client, session) => match never {},
-            never = async {
-                show_events(session, engine, &mut self.steps, &self.since, None).await;
-                std::future::pending::<std::convert::Infallible>().await
-            } => match never {},
+        let events = show_events(session, engine, &mut self.steps, &self.since, None);
+        let renderer = async { tokio::join!(events, explain_delays(client, session)).1 };
+        let verdict = match following::follow(client, self.receipt.release, renderer).await? {
+            Followed::Finished(release) => release.verdict.unwrap_or(Verdict::Superseded),
+            Followed::Rendered(never) => match never {},
         };
         if verdict != Verdict::Succeeded {
             let rest = show_events(session, engine, &mut self.steps, &self.since, Some(engine_time()));

@@ -1,4 +1,4 @@
-//! The dependencies and health checks that Docker Compose refuses or warns of, and that the cluster would accept.
+//! The dependencies that Docker Compose refuses or warns of, and that the cluster would accept.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,18 +17,6 @@ use crate::selection::select;
 
 /// Time after the start in which the exit of a dependency is the better explanation than its missing health check.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Refuses a `start_interval` that would have no effect, as Docker Compose does.
-pub(super) fn check_start_intervals(project: &Project) -> Result<()> {
-    let mut checks =
-        project.services.iter().filter_map(|(name, service)| Some((name, service.healthcheck.as_ref()?)));
-    match checks.find(|(_, check)| check.start_interval_ms.is_some() && check.start_period_ms.is_none()) {
-        Some((name, _)) => Err(ClientError::new(format!(
-            "{name}: healthcheck.start_interval requires healthcheck.start_period to be set"
-        ))),
-        None => Ok(()),
-    }
-}
 
 /// Refuses a service that shares something with one that is neither selected nor has a container.
 pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> Result<()> {

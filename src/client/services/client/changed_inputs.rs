@@ -68,7 +68,7 @@ impl MarathonClient {
     }
 
     /// Warnings about the changes that a deployment of these apps may not apply.
-    pub(crate) async fn unapplied_changes(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
+    pub async fn unapplied_changes(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         for (app, service) in &started(apps, list) {
             let name = short_service(&service.id, self.project());

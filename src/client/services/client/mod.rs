@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use mesita_api::http_names::CLUSTER_PATH;
 use mesita_api::marathon::{Detail, Explanation};
-use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_definitions::{AppSpec, StoppingTasks};
 use mesita_messages::deployments::{DeploymentId, StartedDeployment};
@@ -77,6 +76,24 @@ impl Change {
         let wanted = ids.into_iter().map(|(id, before)| (id, versions(before))).collect();
         Ok(Self { deployment, wanted, ..Self::default() })
     }
+
+    /// Reads the cluster's response to a deployment of `apps`. `list` has the services of the cluster before it.
+    ///
+    /// # Errors
+    /// The response has no deployment ID.
+    pub fn of_apps(response: &Value, apps: &[Value], list: &[Service]) -> Result<Self> {
+        let before = |id: &str| list.iter().find(|service| service.id == id);
+        let ids = ids_of(apps).map(|id| (id.to_owned(), before(id).map(|service| service.version.clone())));
+        let completed = ids_of(apps).filter(|id| before(id).is_some_and(Service::has_completed));
+        Ok(Self {
+            completed_before: completed.map(str::to_owned).collect(),
+            ..Self::new(response, ids.collect())?
+        })
+    }
+}
+
+fn ids_of(apps: &[Value]) -> impl Iterator<Item = &str> {
+    apps.iter().filter_map(|app| app["id"].as_str())
 }
 
 /// A client of Marathon's API.
@@ -203,46 +220,12 @@ impl MarathonClient {
         if !restart.is_empty() {
             path.push_str(&format!("&restart={}", restart.join(",")));
         }
-        Ok(self.put_apps(&path, &body, apps, &list, "mesita deploy --force FILE", reporter).await?.0)
-    }
-
-    /// Does the same with a release of the project at `path`. `list` has the services of the cluster.
-    pub async fn apply(
-        &self,
-        path: &str,
-        apply: &Apply,
-        list: &[Service],
-        reporter: &dyn Reporter,
-    ) -> Result<(Change, Receipt)> {
-        let apps: Vec<Value> = apply.services.iter().map(|service| service.app.clone()).collect();
-        let (change, receipt) =
-            self.put_apps(path, &json!(apply), &apps, list, "mesita deploy --force", reporter).await?;
-        Ok((change, typed(receipt)?))
-    }
-
-    /// Sends a request that deploys `apps`. Also returns the answer. `forced` is the command that overrides a lock.
-    async fn put_apps(
-        &self,
-        path: &str,
-        body: &Value,
-        apps: &[Value],
-        list: &[Service],
-        forced: &str,
-        reporter: &dyn Reporter,
-    ) -> Result<(Change, Value)> {
-        let before =
-            |id: &str| list.iter().find(|service| service.id == id).map(|service| service.version.clone());
-        let ids = apps.iter().filter_map(|app| app["id"].as_str());
-        let ids: Vec<_> = ids.map(|id| (id.to_owned(), before(id))).collect();
-        let completed =
-            list.iter().filter(|service| service.has_completed()).map(|service| service.id.clone());
-        let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
-        let warnings = self.unapplied_changes(apps, list).await?;
-        let reply = self.client.put(path, body).await?;
-        let answer = reply.json();
-        let change = self.changed(reply, ids, forced).await?;
+        let warnings = self.unapplied_changes(apps, &list).await?;
+        let reply = self.client.put(&path, &body).await?;
+        let answer =
+            self.check_unlocked(reply, &Vec::from_iter(ids_of(apps)), "mesita deploy --force FILE").await?;
         warnings.iter().for_each(|warning| reporter.warning(warning));
-        Ok((Change { completed_before, ..change }, answer))
+        Change::of_apps(&answer, apps, &list)
     }
 
     /// The services of a change that have kept their version: the deployment does nothing with them.
@@ -289,21 +272,26 @@ impl MarathonClient {
         Ok(ended.map(|app| app.id).filter(is_wanted).collect())
     }
 
-    /// Reads the reply to a change of services. If running deployments prevent the change, the error names them, and
-    /// `command`, which replaces them. `changed` has the ID and the previous version of each service.
+    /// Reads the reply to a change of services. `changed` has the ID and the previous version of each service.
     async fn changed(
         &self,
         reply: Reply,
         changed: Vec<(String, Option<String>)>,
         command: &str,
     ) -> Result<Change> {
+        let ids: Vec<&str> = changed.iter().map(|(id, _)| id.as_str()).collect();
+        let answer = self.check_unlocked(reply, &ids, command).await?;
+        Change::new(&answer, changed)
+    }
+
+    /// Returns the body of a successful reply. If running deployments prevent the change of these services, the error names
+    /// them, and `command`, which replaces them.
+    pub(crate) async fn check_unlocked(&self, reply: Reply, ids: &[&str], command: &str) -> Result<Value> {
         let holders: Option<Vec<DeploymentId>> = readable_part(&reply.json()["deployments"]);
-        let (409, Some(holders)) = (reply.status(), holders) else {
-            return Change::new(&self.check(reply)?, changed);
-        };
+        let (409, Some(holders)) = (reply.status(), holders) else { return self.check(reply) };
         let mut deployments = self.deployments().await?;
         deployments.retain(|deployment| holders.iter().any(|holder| holder.id == deployment.id));
-        let error = locked_by(&deployments, changed.iter().map(|(id, _)| id.as_str()), command);
+        let error = locked_by(&deployments, ids.iter().copied(), command);
         let message = with_short_names(&error.message, self.project());
         let hint = error.hint.map(|hint| with_short_names(&hint, self.project()));
         Err(ClientError { message, hint, is_locked: true, ..error })

@@ -3,7 +3,6 @@
 
 use mesita_api::projects::{FailureCause, Release, ReleaseFailure, Verdict};
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
-use mesita_client::services::outage::through_outage;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
@@ -12,6 +11,7 @@ use super::failure::DeploymentFailure;
 use super::progress::{Explain, POLL_INTERVAL, Progress, ProgressStyle};
 use super::v2::{self, OnCrashLoop};
 use crate::deployments::explanation;
+use crate::following::{self, Followed, finished_release};
 
 /// Shows the progress of a release until it has a verdict. If that leaves open what becomes of the services, the wait goes on
 /// without it: a later release may have the same definitions, the user may have removed the cause of a failure, and a crash loop
@@ -22,14 +22,9 @@ pub(super) async fn follow(
     on_crash_loop: OnCrashLoop,
 ) -> Result<(), DeploymentFailure> {
     let client = ProjectClient::new(progress.services.target(), &release.project)?;
-    let mut ending = Box::pin(ended_release(&client, release.number));
-    let verdict = loop {
-        if let Ok(ended) = tokio::time::timeout(POLL_INTERVAL, &mut ending).await {
-            break ended?.verdict;
-        }
-        if let Some(failure) = progress.update(Explain::Periodically).await?.undone {
-            return Err(failure);
-        }
+    let verdict = match following::follow(&client, release.number, show_progress(progress)).await? {
+        Followed::Finished(release) => release.verdict,
+        Followed::Rendered(failure) => return Err(failure),
     };
     match verdict {
         Some(Verdict::Succeeded) => progress.awaits_primaries = false,
@@ -71,6 +66,18 @@ pub(super) async fn follow(
     }
 }
 
+/// Updates the progress lines. Returns only if the deployment was undone, or if the cluster does not respond.
+async fn show_progress(progress: &mut Progress<'_>) -> DeploymentFailure {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match progress.update(Explain::Periodically).await.map(|state| state.undone) {
+            Ok(None) => {}
+            Ok(Some(failure)) => return failure,
+            Err(error) => return error.into(),
+        }
+    }
+}
+
 /// Fails with what blocks a service of a failed release, if something still does.
 async fn explained_failure(progress: &mut Progress<'_>) -> Result<(), DeploymentFailure> {
     loop {
@@ -93,14 +100,13 @@ pub(super) async fn follow_monitored(
     reporter: &dyn Reporter,
 ) -> Result<()> {
     let client = ProjectClient::new(services.target(), &release.project)?;
-    let mut ending = Box::pin(ended_release(&client, release.number));
     let mut progress = Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter);
     // Whatever ends the progress lines, only the cluster says what it means for the release.
-    let (ended, is_healthy) = tokio::select! {
-        ended = &mut ending => (Some(ended), false),
-        shown = Box::pin(v2::settled(&mut progress, OnCrashLoop::KeepWaiting)) => (None, shown.is_ok()),
-    };
+    let followed =
+        following::follow(&client, release.number, v2::settled(&mut progress, OnCrashLoop::KeepWaiting))
+            .await;
     progress.finish();
+    let is_healthy = matches!(followed, Ok(Followed::Rendered(Ok(()))));
     if is_healthy
         && let Some(period) = release.monitor
         && !period.is_zero()
@@ -109,9 +115,9 @@ pub(super) async fn follow_monitored(
         reporter
             .note(&format!("release {} succeeds if its services stay healthy for {period}", release.number));
     }
-    let ended = match ended {
-        Some(ended) => ended?,
-        None => ending.await?,
+    let ended = match followed? {
+        Followed::Finished(ended) => *ended,
+        Followed::Rendered(_) => finished_release(&client, release.number).await?,
     };
     match &ended.verdict {
         Some(Verdict::Succeeded) => Ok(()),
@@ -121,16 +127,6 @@ pub(super) async fn follow_monitored(
         Some(Verdict::Superseded) | None => {
             let message = format!("a later change has taken the place of release {}", release.number);
             Err(ClientError::with(Exit::DeploymentFailed, message).hint("`mesita releases` shows it"))
-        }
-    }
-}
-
-/// Waits for the verdict on a release, also through a change of leader. Each request is a long poll, so the loop needs no pause.
-async fn ended_release(client: &ProjectClient, number: u64) -> Result<Release> {
-    loop {
-        let release = through_outage(|| client.release(number)).await?;
-        if release.verdict.is_some() {
-            return Ok(release);
         }
     }
 }
@@ -155,7 +151,7 @@ async fn failure_error(
         );
     };
     reporter.note(&format!("release {} has failed; the cluster rolls it back", release.number));
-    let hint = match ended_release(client, number).await {
+    let hint = match finished_release(client, number).await {
         Ok(Release { verdict: Some(Verdict::Succeeded), restores: Some(earlier), .. }) => {
             format!("{project} was rolled back, and runs as after release {earlier}")
         }

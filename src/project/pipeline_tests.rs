@@ -8,7 +8,7 @@ use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
 use serde_json::json;
 
 use super::*;
-use crate::fixtures_tests::{RecordingReporter, app_of, serve};
+use crate::fixtures_tests::{app_of, serve};
 
 /// A cluster that answers the request for its status so, and refuses all others, as it does for the token of a project.
 async fn cluster(status: StatusCode, version: u32) -> MarathonClient {
@@ -20,9 +20,7 @@ async fn cluster(status: StatusCode, version: u32) -> MarathonClient {
 /// The warnings for an app with this label.
 async fn check(services: &MarathonClient, label: &str) -> Result<Vec<String>> {
     let app = app_of(&json!({ "id": "/a", "labels": { label: "" } }));
-    let reporter = RecordingReporter::default();
-    check_masters_know(services, &[app.into()], &reporter).await?;
-    Ok(reporter.warnings())
+    check_masters_know(services, &[app.into()]).await
 }
 
 #[tokio::test]

@@ -1,0 +1,73 @@
+//! The mistakes in a compose file that Docker Compose rejects, although the cluster would accept them.
+
+use std::collections::BTreeMap;
+
+use mesita_client::{ClientError, Result};
+use mesita_compose::reader::Project;
+
+/// Finds the first mistake. `mesita compose` rejects it, and other commands warn about it.
+pub(crate) fn check(project: &Project) -> Result<()> {
+    check_container_names(project)?;
+    check_start_intervals(project)
+}
+
+/// Rejects a `start_interval` that would have no effect.
+fn check_start_intervals(project: &Project) -> Result<()> {
+    let mut checks =
+        project.services.iter().filter_map(|(name, service)| Some((name, service.healthcheck.as_ref()?)));
+    match checks.find(|(_, check)| check.start_interval_ms.is_some() && check.start_period_ms.is_none()) {
+        Some((name, _)) => Err(ClientError::new(format!(
+            "{name}: healthcheck.start_interval requires healthcheck.start_period to be set"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a `container_name` that several containers would get.
+fn check_container_names(project: &Project) -> Result<()> {
+    let mut owners = BTreeMap::new();
+    for (name, service) in project.services.iter().filter(|(_, service)| service.replicas > 0) {
+        let Some(container) = &service.container_name else { continue };
+        let problem = match owners.insert(container, name) {
+            Some(other) => {
+                format!("services.{name}: container name {container:?} is already in use by {other}")
+            }
+            None if service.replicas > 1 => {
+                format!(
+                    "{name} has the container name {container:?}, so it cannot have {} containers",
+                    service.replicas
+                )
+            }
+            None => continue,
+        };
+        return Err(ClientError::usage(problem).hint("remove `container_name`, or choose another one"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compose_apps::check_early;
+    use crate::fixtures_tests::{RecordingReporter, loaded};
+    use crate::selection::select;
+
+    #[test]
+    fn a_container_name_serves_one_container() {
+        let mut twins =
+            loaded("services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}").project;
+        let error = check(&twins).expect_err("one name for two");
+        assert!(error.message.contains(r#"container name "x" is already in use"#), "{error}");
+        select(&mut twins, &["b".to_owned()], true);
+        assert_eq!(check(&twins), Ok(()));
+    }
+
+    #[test]
+    fn other_commands_only_warn() {
+        let files = loaded("services: {web: {image: a, healthcheck: {test: 'true', start_interval: 1s}}}");
+        let reporter = RecordingReporter::default();
+        check_early(&files, &reporter).expect("earlier versions accepted this");
+        let warnings = reporter.warnings().join("\n");
+        assert!(warnings.contains("web: healthcheck.start_interval requires"), "{warnings}");
+    }
+}

@@ -1,0 +1,40 @@
+//! Waits for the cluster's verdict on a release. This is the last step of [`crate::pipeline`].
+
+use mesita_api::projects::Release;
+use mesita_client::Result;
+use mesita_client::services::outage::through_outage;
+use mesita_client::services::projects::ProjectClient;
+
+/// Why [`follow`] has returned.
+pub(crate) enum Followed<T> {
+    /// The release has a verdict.
+    Finished(Box<Release>),
+    /// The renderer has stopped first, with this result.
+    Rendered(T),
+}
+
+/// Runs a renderer until the release has a verdict, or until the renderer stops.
+///
+/// # Errors
+/// The cluster does not know the release, or does not respond for longer than an election takes.
+pub(crate) async fn follow<T>(
+    client: &ProjectClient,
+    number: u64,
+    renderer: impl Future<Output = T>,
+) -> Result<Followed<T>> {
+    tokio::select! {
+        biased;
+        release = Box::pin(finished_release(client, number)) => Ok(Followed::Finished(Box::new(release?))),
+        result = Box::pin(renderer) => Ok(Followed::Rendered(result)),
+    }
+}
+
+/// Waits for the verdict on a release, even across a change of leader. Each request is a long poll, so the loop needs no pause.
+pub(crate) async fn finished_release(client: &ProjectClient, number: u64) -> Result<Release> {
+    loop {
+        let release = through_outage(|| client.release(number)).await?;
+        if release.verdict.is_some() {
+            return Ok(release);
+        }
+    }
+}
