@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use mesita_base::exhaustion::Exhaustion;
-use tokio::io::{AsyncWriteExt as _, copy, sink};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Maximum time for one response. The listener accepts no other connection meanwhile.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A descriptor that is closed to make room for one connection.
 pub(super) struct SpareDescriptor(Option<File>);
@@ -36,8 +36,9 @@ impl SpareDescriptor {
 async fn respond(mut stream: TcpStream, cause: Exhaustion) -> io::Result<()> {
     let text = format!("the mesita node {cause}");
     let head = "HTTP/1.1 500 Internal Server Error\r\nconnection: close\r\ncontent-type: text/plain";
-    // A client rejects a response that arrives before it has sent its request.
-    stream.readable().await?;
+    // A client rejects a response that arrives before it has sent its request. `readable` would not do: it can return
+    // without any data.
+    stream.read_u8().await?;
     stream.write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{text}", text.len()).as_bytes()).await?;
     stream.shutdown().await?;
     // Closing with unread data would reset the connection, and the client could lose the response.

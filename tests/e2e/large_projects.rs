@@ -219,7 +219,9 @@ fn default_reservations_still_count_against_quota() {
 #[test]
 fn a_large_release_and_a_large_secret_reach_all_masters() {
     let Some(shop) = ComposeFolder::new() else { return };
-    let (_data, mut nodes) = three_with(&[("MESITA_RUN_ID", &own_run_id())]);
+    // An unoptimized master that shares its cores with other tests needs seconds to apply this release.
+    let (_data, mut nodes) =
+        three_with(&[("MESITA_RUN_ID", &own_run_id()), ("MESITA_MASTER_ELECTION_TIMEOUT", "15s")]);
     let leader = wait_leader(&nodes, &[0, 1, 2]);
     let follower = (leader + 1) % 3;
     let mut file = services_with_shared_env(&shop, 70);
