@@ -59,6 +59,7 @@ mod fetch;
 mod formats;
 mod formats_backups;
 mod framework_tasks;
+mod full_clusters;
 mod groups;
 mod harness;
 mod http;

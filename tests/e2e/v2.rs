@@ -458,3 +458,26 @@ fn running_tasks_do_not_look_staged_after_a_restart() {
         (&before[0]["id"], &json!("TASK_RUNNING"))
     );
 }
+
+#[test]
+fn a_health_check_without_a_port_gets_the_first_one() {
+    let dev = Dev::start(&[]);
+    let checks = json!([
+        { "protocol": "HTTP" },
+        { "protocol": "TCP", "port": 80 },
+        { "protocol": "COMMAND", "command": { "value": "true" } },
+    ]);
+    let app = sleeper("/web", &json!({ "instances": 0, "healthChecks": checks }));
+    let created = create(&dev, &app);
+    let stored = dev.get("/v2/apps/web").1["app"].take();
+    for shown in [&created, &stored] {
+        assert_eq!(
+            [0, 1, 2].map(|check| shown["healthChecks"][check]["portIndex"].as_u64()),
+            [Some(0), None, None]
+        );
+    }
+    settled(&dev);
+    assert_eq!(dev.send("PUT", "/v2/apps/web", &app).0, 200);
+    let configured_at = |app: &Value| app["versionInfo"]["lastConfigChangeAt"].clone();
+    assert_eq!(configured_at(&dev.get("/v2/apps/web").1["app"]), configured_at(&stored));
+}

@@ -86,6 +86,8 @@ impl<'a> ReleaseDraft<'a> {
             }
         }
         self.restart_followers(replaced, Followers::All);
+        // A follower has lost its survivors by now. With new containers, it need not stop first.
+        services.iter().for_each(|service| self.adopt_containers(service));
         self.warnings.extend(secret_warning(self.view, self.project));
         let restored: BTreeSet<&str> = services.iter().map(AppSpec::id).collect();
         for app in self.selected(None).iter().filter(|app| !restored.contains(app.id())) {
@@ -153,12 +155,17 @@ impl<'a> ReleaseDraft<'a> {
                 self.survivors.push(Arc::clone(status.instance));
             }
         }
-        if self.survivors.len() > before {
-            // With their hash, later tasks start these containers again.
+        self.survivors.len() - before
+    }
+
+    /// Gives a service with survivors their hash, so that later tasks start these containers again.
+    fn adopt_containers(&mut self, recorded: &AppSpec) {
+        let has_survivors = self.survivors.iter().any(|instance| instance.app_id == recorded.id());
+        let Some(restored) = self.apps.get(recorded.id()).cloned().filter(|_| has_survivors) else { return };
+        if let (Some(old), Some(new)) = (recorded.kept.as_deref(), restored.kept.as_deref()) {
             let kept = KeptContainer { hash: old.hash.clone(), ..new.clone() };
             self.put(restored.definition.clone(), Some(kept), ServiceAction::Recreate);
         }
-        self.survivors.len() - before
     }
 
     /// Names the files that a service reads in place. The cluster has no earlier content of them.

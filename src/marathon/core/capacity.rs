@@ -7,7 +7,7 @@
 //!    ready and its deployment, release or transfer is over.
 //!
 //! A hold has one *place* for each instance. A place is *vacant* unless an old instance that keeps running, or a ready new
-//! one, is in it. An app never holds more vacant places than it is missing ready instances.
+//! one, is in it. An app never holds more vacant places than it, or its rollback, is missing ready instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -119,7 +119,11 @@ impl Services {
         else {
             return BTreeMap::new();
         };
-        let occupancy = self.occupancy(app, stopping);
+        let mut occupancy = self.occupancy(app, stopping);
+        if occupancy.missing > 0 {
+            // A rollback needs the room of all old instances. Once the app is ready, the rest of its release may need it instead.
+            occupancy.missing += self.instances_before_update(id).saturating_sub(app.instances());
+        }
         // A ready instance may still fail while its release is monitored.
         let is_changing = self.progress.is_deployed(id) || self.projects.awaited_apps().any(|one| one == id);
         if occupancy.missing == 0 && !is_changing && transfers.is_empty() {
@@ -147,6 +151,15 @@ impl Services {
         holds.retain(|_, hold| hold.places > 0);
         holds.iter_mut().for_each(|(agent_id, hold)| self.assign(hold, app, agent_id));
         holds
+    }
+
+    /// The number of instances before the current version of an app. Zero if that version only scaled the app.
+    fn instances_before_update(&self, id: &str) -> usize {
+        let entry = self.state.apps().get(id);
+        let updated = entry.filter(|entry| entry.current.last_config_change_ns == entry.current.version_ns);
+        let previous = updated.and_then(|entry| entry.versions().nth(1));
+        // A rollback cannot return to an unreadable version.
+        previous.and_then(|version| AppSpec::of_version(version).ok()).map_or(0, |app| app.instances())
     }
 
     fn occupancy<'a>(&'a self, app: &AppSpec, stopping: &[Arc<Instance>]) -> Occupancy<'a> {

@@ -1,1 +1,184 @@
+//! Updates on a full node: the room of a stopped instance is held for its app, and apps that must not stop one wait.
 
+use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning};
+use serde_json::{Value, json};
+
+use super::departures_tests::service;
+use super::script_tests::{Script, app, seconds};
+
+/// The room of one instance.
+const ONE_PLACE: &str = "cpus:1;mem:16;ports:[31000-31999]";
+/// What is left on the full node.
+const NO_PLACE: &str = "cpus:0.1;mem:1024;ports:[31000-31999]";
+
+/// A service of a project with this `update_config`.
+fn web(instances: u32, version: u32, update: &Value) -> Value {
+    let more = json!({ "cpus": 1, "backoffSeconds": 0, "env": { "V": version.to_string() } });
+    let mut web = service("/shop/web", instances, &json!({ "update": update }), more);
+    web["labels"]["mesita/project"] = json!("shop");
+    web
+}
+
+fn stop_first(version: u32) -> Value {
+    web(1, version, &json!({ "order": "stop-first" }))
+}
+
+/// An app in the same role that is waiting for the same room. Its ID sorts first.
+fn waiting_app() -> Value {
+    app("/shop/batch", 1, json!({ "cpus": 1, "labels": { "mesita/project": "shop" } }))
+}
+
+fn running(app: &Value) -> (Script, Vec<String>) {
+    let (mut script, tasks) = Script::running(std::slice::from_ref(app));
+    script.core.set_hold_records(true);
+    (script, tasks)
+}
+
+fn held_cpus(script: &Script) -> i64 {
+    script.state.capacity().iter().map(|hold| hold.amounts["cpus"]).sum()
+}
+
+/// Offers resources of the only node, and returns the launched tasks.
+fn offer(script: &mut Script, resources: &str) -> Vec<String> {
+    script.offer_of("big", resources, &[]);
+    script.commit();
+    script.take_launches()
+}
+
+fn report(script: &mut Script, task: &str, state: mesita_api::v1::TaskState) {
+    script.update(task, state);
+    script.commit();
+}
+
+/// An update has stopped the only instance of `web`, while another app is waiting for room.
+fn stopped_for_update() -> Script {
+    let (mut script, old) = running(&stop_first(1));
+    script.put(&[waiting_app()]);
+    script.put(&[stop_first(2)]);
+    assert_eq!(script.take_kills(), [""; 0], "its room is not recorded yet");
+    script.commit();
+    assert_eq!(script.take_kills(), old);
+    assert_eq!(held_cpus(&script), 1_000);
+    report(&mut script, &old[0], TaskKilled);
+    script
+}
+
+#[test]
+fn the_replacement_gets_the_room_and_then_the_hold_ends() {
+    let mut script = stopped_for_update();
+    let launched = offer(&mut script, ONE_PLACE);
+    assert_eq!(launched, script.tasks_of("/shop/web"));
+    assert_eq!((launched.len(), held_cpus(&script)), (1, 1_000));
+    report(&mut script, &launched[0], TaskRunning);
+    assert_eq!(held_cpus(&script), 0);
+    assert_eq!(offer(&mut script, ONE_PLACE), script.tasks_of("/shop/batch"));
+    assert_eq!(script.tasks().len(), 2);
+}
+
+#[test]
+fn the_room_waits_for_a_rollback_even_under_a_new_leader() {
+    let mut script = stopped_for_update();
+    // This version never fits, so the room stays empty.
+    let mut too_large = stop_first(3);
+    too_large["cpus"] = json!(64);
+    script.put(&[too_large]);
+    script.new_term();
+    script.core.set_hold_records(true);
+    script.subscribe();
+    script.run_for(seconds(600));
+    assert_eq!(offer(&mut script, ONE_PLACE), [""; 0]);
+    let reasons = |id| script.core.reasons(id, script.now.mono).join("; ");
+    assert!(reasons("/shop/batch").contains("/shop/web"), "{}", reasons("/shop/batch"));
+    assert!(
+        reasons("/shop/web").contains("held for its replacement or a rollback"),
+        "{}",
+        reasons("/shop/web")
+    );
+
+    script.put(&[stop_first(1)]);
+    let launched = offer(&mut script, ONE_PLACE);
+    assert_eq!((launched.len(), &launched), (1, &script.tasks_of("/shop/web")));
+}
+
+#[test]
+fn other_apps_get_what_exceeds_the_hold() {
+    let mut script = stopped_for_update();
+    assert_eq!(offer(&mut script, "cpus:2;mem:32;ports:[31000-31999]").len(), 2);
+}
+
+#[test]
+fn a_removed_or_stopped_app_gives_its_room_back() {
+    let mut script = stopped_for_update();
+    script.remove("/shop/web");
+    script.commit();
+    assert_eq!(held_cpus(&script), 0);
+
+    let mut script = stopped_for_update();
+    script.scale(&web(0, 2, &json!({ "order": "stop-first" })));
+    script.commit();
+    assert_eq!(held_cpus(&script), 0);
+}
+
+#[test]
+fn a_broken_release_on_a_full_node_costs_one_instance() {
+    let (mut script, _) = running(&web(3, 1, &Value::Null));
+    script.put(&[web(3, 2, &Value::Null)]);
+    let mut stopped = Vec::new();
+    for _ in 0..20 {
+        let has_room = script.tasks().len() < 3;
+        for task in offer(&mut script, if has_room { ONE_PLACE } else { NO_PLACE }) {
+            report(&mut script, &task, TaskFailed);
+        }
+        script.run_for(seconds(5));
+        for task in script.take_kills() {
+            report(&mut script, &task, TaskKilled);
+            stopped.push(task);
+        }
+    }
+    assert_eq!(stopped.len(), 1, "{stopped:?}");
+    assert!(held_cpus(&script) >= 1_000);
+}
+
+#[test]
+fn an_update_that_also_scales_down_keeps_all_room_until_it_is_ready() {
+    let update = json!({ "order": "stop-first" });
+    let (mut script, _) = running(&web(3, 1, &update));
+    script.put(&[web(1, 2, &update)]);
+    script.commit();
+    for task in script.take_kills() {
+        report(&mut script, &task, TaskKilled);
+    }
+    assert_eq!((script.tasks().len(), held_cpus(&script)), (0, 3_000));
+    let launched = offer(&mut script, ONE_PLACE);
+    report(&mut script, &launched[0], TaskRunning);
+    assert_eq!(held_cpus(&script), 0);
+}
+
+#[test]
+fn a_marathon_app_and_a_service_that_starts_first_wait_for_room() {
+    let marathon_app =
+        |version: u32| app("/shop/web", 2, json!({ "cpus": 1, "env": { "V": version.to_string() } }));
+    let starts_first = |version: u32| web(2, version, &json!({ "order": "start-first" }));
+    for ([old, new], remedy) in [
+        ([1, 2].map(marathon_app), "lower `upgradeStrategy.minimumHealthCapacity`"),
+        ([1, 2].map(starts_first), "set `deploy.update_config.order: stop-first`"),
+    ] {
+        let (mut script, _) = running(&old);
+        script.put(&[new]);
+        assert_eq!(offer(&mut script, NO_PLACE), [""; 0]);
+        script.run_for(seconds(600));
+        assert_eq!(script.take_kills(), [""; 0]);
+        let reasons = script.core.reasons("/shop/web", script.now.mono).join("; ");
+        assert!(reasons.contains("waits for room") && reasons.contains(remedy), "{reasons}");
+        assert_eq!(offer(&mut script, ONE_PLACE).len(), 1);
+    }
+}
+
+#[test]
+fn masters_of_an_earlier_version_get_no_holds() {
+    let (mut script, old) = Script::running(&[stop_first(1)]);
+    script.put(&[stop_first(2)]);
+    assert_eq!(script.take_kills(), old);
+    script.commit();
+    assert_eq!(held_cpus(&script), 0);
+}

@@ -22,7 +22,10 @@ impl Services {
     /// How the old instances of an app are replaced. If they have several definitions, the one that interrupts the most decides.
     /// `None` if there are no old instances.
     pub(super) fn replacement(&self, target: &TargetVersion) -> Option<Replacement> {
-        let old = self.old_instances(target.app.id(), target.replace_before_ns);
+        let old = || self.old_instances(target.app.id(), target.replace_before_ns);
+        // An instance that is already stopping must not make the others stop earlier.
+        let are_all_stopping = old().all(|(_, status)| status.killing);
+        let old = old().filter(|(_, status)| are_all_stopping || !status.killing);
         // If a definition is unreadable, assume that it uses the same data as the new one.
         let by_version: BTreeMap<i64, &AppSpec> = old
             .map(|(instance, status)| (instance.version_ns, &**status.app.as_ref().unwrap_or(&target.app)))

@@ -10,6 +10,7 @@ use mesita_definitions::AppSpec;
 use mesita_state::{CapacityHold, UnusedHold};
 
 use super::instance_status::InstanceStatus;
+use super::nodes::violated_constraint;
 use super::state::Services;
 
 /// The unused part of a hold.
@@ -18,6 +19,18 @@ struct Vacancy {
     app: Arc<AppSpec>,
     places: usize,
     unused: UnusedHold,
+    /// The quota that was unused before this batch. The offers of other agents may contain it even after a place is filled.
+    quota: Amounts,
+    /// Whether the agent takes tasks of the app's current definition.
+    is_agent_usable: bool,
+}
+
+impl Vacancy {
+    /// Whether the next instance of its app can start here.
+    fn takes_instance(&self) -> bool {
+        let is_held = |(name, milli): (&str, i64)| self.quota.get(name).is_some_and(|held| *held >= milli);
+        self.is_agent_usable && self.app.resources.scalar_sums().into_iter().all(is_held)
+    }
 }
 
 /// The unused parts of all holds while one batch of offers is matched, by agent ID.
@@ -51,16 +64,20 @@ impl Vacancies {
             left = left.without(&vacancy.unused.part_of(&left));
         }
         // Quota that is held on one agent can appear in the offer of any other. An offer does not say whether quota has
-        // limited it, so this assumes that it has.
-        let others = self.0.keys().filter(|other| limits.is_some() && *other != agent_id);
-        for vacancy in others.flat_map(|other| self.of_others(app, other)) {
-            let limited = vacancy
-                .unused
-                .amounts
-                .iter()
-                .filter(|(name, _)| limits.is_some_and(|all| all.contains_key(*name)));
-            let most =
-                limited.map(|(name, milli)| (name.clone(), (left.milli(name) - milli).max(0))).collect();
+        // limited it, so this assumes that it has. The master offers a hold regardless of quota, so an app that used its own
+        // quota elsewhere would get it twice.
+        let elsewhere = self.0.iter().filter(|(other, _)| limits.is_some() && *other != agent_id);
+        let is_needed_there =
+            |one: &&Vacancy| one.app.role == app.role && (one.app.id() != app.id() || one.takes_instance());
+        // The app's own room stays usable even if the role has exceeded its quota.
+        let own = self.0.get(agent_id).into_iter().flatten().find(|one| one.app.id() == app.id());
+        let own_hold = |name: &str| own.and_then(|one| one.unused.amounts.get(name)).copied().unwrap_or(0);
+        for vacancy in elsewhere.flat_map(|(_, vacancies)| vacancies).filter(is_needed_there) {
+            let limited =
+                vacancy.quota.iter().filter(|(name, _)| limits.is_some_and(|all| all.contains_key(*name)));
+            let most = limited
+                .map(|(name, milli)| (name.clone(), (left.milli(name) - milli).max(own_hold(name))))
+                .collect();
             left = left.cut_to(&most);
         }
         app.usable_resources(&left)
@@ -100,10 +117,15 @@ impl Services {
             let launching = launching.filter_map(|instance| self.launched_from(instance));
             let used: Vec<Arc<AppSpec>> =
                 self.occupants(hold).filter_map(|one| one.app.clone()).chain(launching).collect();
+            let unused = hold.unused(used.iter().map(|app| &app.resources));
+            let app = &definitions.current.app;
+            let agent = self.nodes.get(&hold.agent_id).filter(|agent| agent.takes_tasks());
             vacancies.0.entry(hold.agent_id.clone()).or_default().push(Vacancy {
-                app: Arc::clone(&definitions.current.app),
+                app: Arc::clone(app),
+                is_agent_usable: agent.is_some_and(|agent| violated_constraint(agent, app).is_none()),
                 places: (hold.places as usize).saturating_sub(used.len()),
-                unused: hold.unused(used.iter().map(|app| &app.resources)),
+                quota: unused.amounts.clone(),
+                unused,
             });
         }
         vacancies

@@ -25,9 +25,9 @@ pub struct AgentHolds {
     pub offered: Resources,
 }
 
-/// The sums of all held scalars, by holder and role.
+/// The sums of all held scalars, by holder and role. Blocked ones have no holder.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HeldQuota(BTreeMap<(FrameworkId, Role), Amounts>);
+pub(super) struct HeldQuota(BTreeMap<(Option<FrameworkId>, Role), Amounts>);
 
 impl AgentHolds {
     fn all(&self) -> impl Iterator<Item = &UnusedHold> {
@@ -37,8 +37,9 @@ impl AgentHolds {
 
 impl HeldQuota {
     fn add(&mut self, holds: &AgentHolds, sign: i64) {
-        for hold in holds.all() {
-            let sums = self.0.entry((holds.framework_id.clone(), hold.role.clone())).or_default();
+        let ready = holds.ready.iter().map(|hold| (Some(&holds.framework_id), hold));
+        for (holder, hold) in ready.chain(holds.blocked.iter().map(|hold| (None, hold))) {
+            let sums = self.0.entry((holder.cloned(), hold.role.clone())).or_default();
             for (name, milli) in &hold.amounts {
                 *sums.entry(name.clone()).or_default() += milli * sign;
             }
@@ -47,11 +48,12 @@ impl HeldQuota {
         self.0.retain(|_, sums| !sums.is_empty());
     }
 
-    /// How much of the quota of a role is held for other frameworks, or for other roles that share this quota.
+    /// How much of the quota of a role is blocked, or held for other frameworks or for other roles that share this quota.
     pub(super) fn for_others(&self, (framework_id, role): (&FrameworkId, &Role), name: &str) -> i64 {
         let top = roles::top_level(role.as_str());
         let others = self.0.iter().filter(|((holder, held_in), _)| {
-            roles::top_level(held_in.as_str()) == top && (holder, held_in) != (framework_id, role)
+            roles::top_level(held_in.as_str()) == top
+                && (holder.as_ref(), held_in) != (Some(framework_id), role)
         });
         others.filter_map(|(_, sums)| sums.get(name)).sum()
     }

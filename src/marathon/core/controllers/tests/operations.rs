@@ -138,6 +138,44 @@ fn a_new_leader_keeps_the_service_stopped_and_finishes_the_move() {
 }
 
 #[test]
+fn a_move_and_a_restore_hold_the_room_of_the_stopped_service() {
+    let held =
+        |nodes: &Nodes| String::from_iter(nodes.script.state.capacity().iter().map(|hold| &*hold.host));
+    let mut nodes = with_database();
+    nodes.script.core.set_hold_records(true);
+    nodes.stop_for_move();
+    assert_eq!(held(&nodes), "ab", "the service returns to the source if the last copy fails");
+    nodes.obey(5);
+    assert_eq!([nodes.hosts("/db"), held(&nodes)], ["b", ""]);
+
+    let volume = || "data".to_owned();
+    let backup = TransferRequest::Backup {
+        volume: volume(),
+        store: Some(store()),
+        hooks: None,
+        copy: None,
+        pauses: false,
+    };
+    nodes.begin(backup).expect("begun");
+    nodes.obey(8);
+    let restore = TransferRequest::Restore {
+        volume: volume(),
+        backup: None,
+        file: None,
+        to: None,
+        only: false,
+        refuses_other_volume: false,
+    };
+    nodes.begin(restore).expect("begun");
+    while nodes.end_killed().is_empty() {
+        assert_ne!(nodes.answer(&DONE), []);
+    }
+    assert_eq!(held(&nodes), "b");
+    nodes.obey(5);
+    assert_eq!([nodes.hosts("/db"), held(&nodes)], ["b", ""]);
+}
+
+#[test]
 fn a_service_goes_on_with_its_old_data_if_the_last_copy_fails() {
     let mut nodes = with_database();
     nodes.stop_for_move();
