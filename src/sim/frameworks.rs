@@ -93,6 +93,17 @@ impl Task {
     }
 }
 
+/// How a framework uses its offers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Appetite {
+    /// It launches and kills all kinds of tasks at random.
+    Random,
+    /// It declines all offers.
+    Nothing,
+    /// It fills each offer with tasks that never exit, like a batch system with a long queue.
+    Everything,
+}
+
 /// A framework.
 pub(super) struct Framework {
     pub(super) number: usize,
@@ -117,6 +128,9 @@ pub(super) struct Framework {
     /// Offers that a rogue framework has not answered.
     pub(super) unanswered_offers: Vec<v1::Offer>,
     pub(super) next: u32,
+    pub(super) appetite: Appetite,
+    /// `None` for the default role.
+    pub(super) role: Option<String>,
 }
 
 impl Framework {
@@ -135,6 +149,8 @@ impl Framework {
             is_over: false,
             unanswered_offers: Vec::new(),
             next: 0,
+            appetite: Appetite::Random,
+            role: None,
         }
     }
 
@@ -156,6 +172,7 @@ impl Framework {
             name: format!("framework-{}", self.number),
             failover_timeout: Some(if self.number == 0 { 3_600.0 } else { FAILOVER_TIMEOUT_SECONDS }),
             checkpoint: Some(true),
+            role: self.role.clone(),
             id: self.id.as_ref().map(|id| v1::FrameworkId { value: id.to_string() }),
             capabilities: capabilities.iter().map(capability).collect(),
             ..Default::default()
@@ -182,6 +199,11 @@ impl Framework {
                     task.needs_answer = self.has_maintenance && task.is_given_up();
                 }
                 calls.extend(self.reconcile());
+            }
+            Some(event::Type::Offers) if self.appetite != Appetite::Random => {
+                calls.extend(
+                    event.offers.expect("its member").offers.into_iter().map(|offer| self.fill(offer)),
+                );
             }
             Some(event::Type::Offers) => {
                 for offer in event.offers.expect("its member").offers {

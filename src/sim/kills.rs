@@ -51,6 +51,7 @@ impl World {
     /// was killed.
     pub(super) fn signalled(&mut self, host: usize, key: &(FrameworkId, TaskId)) {
         let (framework_id, task) = key;
+        self.note(|| format!("{task} is asked to stop"));
         if self.checker.is_removed(framework_id) {
             return;
         }

@@ -11,7 +11,7 @@ use mesita_base::id::{AgentId, ExecutorId, TaskId};
 use mesita_base::rng::Rng;
 
 use super::executors::{EXECUTOR_COMMAND, message_for};
-use super::frameworks::{Framework, MAX_LONG_TASKS, Task, rank};
+use super::frameworks::{Appetite, Framework, MAX_LONG_TASKS, Task, rank};
 
 /// The resources of each task.
 const TASK_RESOURCES: &str = "cpus:0.5;mem:64";
@@ -27,6 +27,9 @@ pub(super) const EXECUTOR_MILLI_CPUS: i64 = 250;
 const EXECUTOR_MILLI_MEM: i64 = 32_000;
 /// The disk in [`EXECUTOR_RESOURCES`], in thousandths of a MiB.
 const EXECUTOR_MILLI_DISK: i64 = 1_000;
+/// The resources of each task with which a framework fills the cluster, and their CPUs in thousandths.
+const FILLER_RESOURCES: &str = "cpus:0.25;mem:4";
+const FILLER_MILLI_CPUS: i64 = 250;
 /// Maximum number of tasks for which a framework uses one offer.
 const MAX_TASKS_OF_OFFER: u64 = 3;
 /// After this many tasks, the framework uses new executors. Until then it starts executors that have ended again, with
@@ -91,6 +94,35 @@ impl Framework {
                 ..Default::default()
             },
         }
+    }
+
+    /// Uses all CPUs of an offer, or none, depending on the framework's appetite.
+    pub(super) fn fill(&mut self, offer: v1::Offer) -> Call {
+        let cpus = Resources::from_wire(&offer.resources).expect("valid").milli("cpus");
+        let count = if self.appetite == Appetite::Everything { cpus / FILLER_MILLI_CPUS } else { 0 };
+        let mut task_infos = Vec::new();
+        for _ in 0..count {
+            self.next += 1;
+            let id = format!("task-{}-{}", self.number, self.next);
+            self.tasks.insert(TaskId::new(&id), Task::new(offer.agent_id.clone(), false, None, None));
+            task_infos.push(v1::TaskInfo {
+                name: id.clone(),
+                task_id: v1::TaskId { value: id },
+                agent_id: offer.agent_id.clone(),
+                command: Some(v1::CommandInfo { value: Some("long".to_owned()), ..Default::default() }),
+                resources: Resources::parse(FILLER_RESOURCES).expect("valid").to_wire(Format::PostRefinement),
+                ..Default::default()
+            });
+        }
+        let launch = v1::offer::Operation {
+            r#type: Some(operation::Type::Launch.into()),
+            launch: Some(operation::Launch { task_infos }),
+            ..Default::default()
+        };
+        let operations = if count > 0 { vec![launch] } else { Vec::new() };
+        let filters = Some(v1::Filters { refuse_seconds: Some(1.0) });
+        let accept = call::Accept { offer_ids: vec![offer.id], operations, filters };
+        Call { accept: Some(accept), ..self.call(call::Type::Accept) }
     }
 
     /// The executor of a launch. Its description depends only on its id, because that of a running executor must not

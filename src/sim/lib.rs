@@ -7,6 +7,7 @@
 //!
 //! Most seeds have three masters and three agents, some have one master or five. `schedule` lists the faults and the
 //! actions of clients. The *data worlds* number each write to a volume, and `data::rules` says what must hold for them.
+//! The *update worlds* (`updates`) compare releases with their plans, mostly on full clusters.
 //!
 //! # Checks after each step
 //!
@@ -70,9 +71,11 @@ mod schedule;
 mod service_effects;
 mod sharing;
 mod shrink;
+mod updates;
 mod world;
 
 pub use data::{Counts, run_data_world};
 pub use schedule::{EventKind, PlannedEvent};
 pub use shrink::shrink;
+pub use updates::run_update_world;
 pub use world::{Failure, Options, Report, play, run, schedule};

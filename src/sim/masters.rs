@@ -18,8 +18,8 @@ use mesita_consensus::core as consensus;
 use mesita_marathon::core::{self as service, Services};
 use mesita_master::core::{self as master, ConnId, LinkId, Master, ReplyId};
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, HOLDS_CAPACITY, MasterEntry, RECORDS_PROJECTS,
-    Reply, State, VERSION,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, HOLDS_CAPACITY, MasterEntry, RECORDS_COPIES,
+    RECORDS_PROJECTS, Reply, State, VERSION,
 };
 use slog::{Discard, Logger, o};
 
@@ -91,9 +91,20 @@ pub(super) struct Process {
     /// Clients' requests that wait for their turn: each is planned on the result of the one before.
     requested: VecDeque<(u64, RequestedChange)>,
     is_changing: bool,
+    /// As in `Options`.
+    pub(super) records_copies: bool,
     pub(super) next: u64,
     pub(super) work: VecDeque<Work>,
     pub(super) rng: Rng,
+}
+
+/// Tells the service framework what all masters of this version understand.
+fn set_features(services: &mut Services, version: u32, records_copies: bool) {
+    services.set_extended_records(version >= EXTENDS_INSTANCES);
+    services.set_complete_records(version >= COMPLETES_SERVICES);
+    services.set_job_records(version >= RECORDS_PROJECTS);
+    services.set_copy_records(records_copies && version >= RECORDS_COPIES);
+    services.set_hold_records(version >= HOLDS_CAPACITY);
 }
 
 impl Process {
@@ -140,6 +151,7 @@ impl Process {
             members: BTreeSet::new(),
             requested: VecDeque::new(),
             is_changing: false,
+            records_copies: false,
             next: 0,
             work: VecDeque::new(),
             rng,
@@ -374,10 +386,7 @@ impl Process {
             Work::Services(input) => {
                 let Some(term) = &mut self.term else { return };
                 let mut effects = Vec::new();
-                term.services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
-                term.services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
-                term.services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
-                term.services.set_hold_records(self.state.version() >= HOLDS_CAPACITY);
+                set_features(&mut term.services, self.state.version(), self.records_copies);
                 term.services.handle(*input, now, &mut effects);
                 self.perform_services(effects, now, out);
             }
@@ -486,10 +495,7 @@ impl Process {
         let master = Master::new(config, &self.state, serial, now);
         let mut services = Services::new(Arc::clone(self.state.service()), self.rng.bits());
         services.refresh_agents(&State::default(), &self.state);
-        services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
-        services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
-        services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
-        services.set_hold_records(self.state.version() >= HOLDS_CAPACITY);
+        set_features(&mut services, self.state.version(), self.records_copies);
         let (seen, calls) = (self.state.clone(), CallQueue::default());
         self.term = Some(Term { number, serial, master, services, seen, stream: None, calls });
         out.push(Output::Leads { term: number });

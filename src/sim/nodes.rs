@@ -33,7 +33,8 @@ impl World {
         node.life += 1;
         let life = node.life;
         let first: Vec<u64> = if node.is_first { (1..=voters).collect() } else { Vec::new() };
-        let process = Process::boot(id, first, &mut node.disk, seed, now, &mut out);
+        let mut process = Process::boot(id, first, &mut node.disk, seed, now, &mut out);
+        process.records_copies = self.options.records_copies;
         let applied = process.booted_at;
         node.process = Some(process);
         self.note(|| format!("node {id} boots"));

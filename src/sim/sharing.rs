@@ -15,6 +15,14 @@ fn call_of(kind: call::Type) -> Call {
     Call { r#type: Some(kind.into()), ..Call::default() }
 }
 
+/// The call that sets the quota of a role, in thousandths of a CPU.
+pub(super) fn cpu_quota(role: &str, guarantee: i64, limit: i64) -> Call {
+    let cpus = |milli: i64| [("cpus".to_owned(), milli)].into();
+    let quota = Quota { guarantees: cpus(guarantee), limits: cpus(limit) };
+    let update = call::UpdateQuota { force: Some(true), quota_configs: vec![quota.to_config(role)] };
+    Call { update_quota: Some(update), ..call_of(call::Type::UpdateQuota) }
+}
+
 fn schedule(windows: Vec<maintenance::Window>) -> Call {
     let update = call::UpdateMaintenanceSchedule { schedule: maintenance::Schedule { windows } };
     Call { update_maintenance_schedule: Some(update), ..call_of(call::Type::UpdateMaintenanceSchedule) }
@@ -43,12 +51,7 @@ impl World {
                 }
             }
             _ => {
-                let cpus = |quarters: u8| [("cpus".to_owned(), i64::from(quarters) * 250)].into();
-                let quota =
-                    Quota { guarantees: cpus(guarantee % 24), limits: cpus(guarantee % 24 + more % 24) };
-                let update =
-                    call::UpdateQuota { force: Some(true), quota_configs: vec![quota.to_config(role)] };
-                Call { update_quota: Some(update), ..call_of(call::Type::UpdateQuota) }
+                cpu_quota(role, i64::from(guarantee % 24) * 250, i64::from(guarantee % 24 + more % 24) * 250)
             }
         };
         self.with(node, |process, _| process.operator_says(call));

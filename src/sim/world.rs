@@ -61,6 +61,9 @@ pub struct Options {
     pub has_moves: bool,
     /// Whether an operator also changes quota, weights and the maintenance schedule.
     pub has_sharing: bool,
+    /// Whether masters record the copies of volumes, and keep instances in a rollback. The simulated agents do not report
+    /// volumes, so this is only for worlds without named volumes.
+    pub records_copies: bool,
     /// Virtual time with faults. Then the cluster gets time to recover.
     pub duration: Duration,
     /// When the faults end, repair only a majority of the machines, which must be enough for the cluster to work.
@@ -98,6 +101,7 @@ impl Default for Options {
             has_drains: false,
             has_moves: false,
             has_sharing: false,
+            records_copies: false,
             duration: Duration::from_secs(60),
             only_majority: false,
         }

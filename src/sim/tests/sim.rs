@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mesita_sim::{Counts, Failure, Options, Report, play, run, run_data_world, shrink};
+use mesita_sim::{Counts, Failure, Options, Report, play, run, run_data_world, run_update_world, shrink};
 
 /// Simulations in a short run.
 const SEEDS: u64 = 20;
@@ -43,6 +43,14 @@ const FAILED_DATA_WORLDS: &[u64] = &[
     300,
     // A user removes the newest copy while its machine is no node of the cluster.
     13_200_003_880,
+];
+
+/// Update worlds that failed once.
+const FAILED_UPDATE_WORLDS: &[u64] = &[
+    // A rollback stops a healthy instance first, because one that is already stopping has the same container.
+    32,
+    // Held quota is offered on two agents at once, or before the framework has seen the exit that freed it.
+    185, 215, 1_076,
 ];
 
 fn number(name: &str) -> Option<u64> {
@@ -191,6 +199,18 @@ fn no_write_is_lost_unless_a_command_names_that() {
 }
 
 #[test]
+fn releases_do_what_their_plans_announce() {
+    let mut counts = Counts::new();
+    for seed in seeds().into_iter().chain(FAILED_UPDATE_WORLDS.iter().copied()) {
+        let counted = run_update_world(seed)
+            .unwrap_or_else(|failure| panic!("{failure}MESITA_SEED={seed} repeats that"));
+        counted.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+    }
+    eprintln!("{counts:?}");
+    assert!(is_long_run() || counts.len() == 6, "something never happens: {counts:?}");
+}
+
+#[test]
 fn services_recover_from_changes_of_quota_and_maintenance() {
     let reports = run_all(&worlds("sharing", 4));
     assert!(reports.len() < 5 || sum(&reports, |it| it.emptied_machines) > 0);
@@ -317,8 +337,10 @@ fn planted_bugs_are_found() {
                     | Bug::RestoreReadVolumes
                     | Bug::ExpireAnyBackup
             );
-            let found = (1..=WITHIN).find_map(|seed| {
-                if is_about_data { run_data_world(seed).err() } else { run(seed, &options(seed)).err() }
+            let found = (1..=WITHIN).find_map(|seed| match bug {
+                Bug::GiveAwayRoom | Bug::StopForRoom => run_update_world(seed).err(),
+                _ if is_about_data => run_data_world(seed).err(),
+                _ => run(seed, &options(seed)).err(),
             });
             match found {
                 Some(failure) => eprintln!("{bug:?}: seed {}: {}", failure.seed, failure.what),
