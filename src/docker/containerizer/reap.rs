@@ -63,12 +63,8 @@ impl Reaper {
         for container in found {
             let labels = container.labels.unwrap_or_default();
             let mounts = container.mounts.iter().flatten().filter_map(|mount| mount.source.as_ref());
-            let has_lost_sandbox = |path: &Path| {
-                let mut inside = mounts.clone().map(Path::new).filter(|source| source.starts_with(path));
-                inside.any(is_removed)
-                    || labels.get(labels::SANDBOXES).is_some_and(|own| is_removed(Path::new(own)))
-            };
-            let is_leftover = is_leftover(&labels, leftovers, &here, &has_lost_sandbox);
+            let is_lost = |data_dir: &Path| has_lost_sandbox(&labels, mounts.clone(), data_dir);
+            let is_leftover = is_leftover(&labels, leftovers, &here, &is_lost);
             let (Some(id), true) = (container.id, is_leftover) else { continue };
             let names = container.names.unwrap_or_default();
             let name = names.first().map_or(id.as_str(), |name| name.trim_start_matches('/')).to_owned();
@@ -164,6 +160,19 @@ pub(super) async fn reap_networks(
     Ok((removed, problems))
 }
 
+/// Whether no agent in `data_dir` can find a container again. `mounts` are the host paths that it mounts.
+fn has_lost_sandbox<'a>(
+    labels: &HashMap<String, String>,
+    mounts: impl Iterator<Item = &'a String>,
+    data_dir: &Path,
+) -> bool {
+    match labels.get(labels::SANDBOXES) {
+        // A stopped container outlives its task, and so the files of its secrets, which the next start writes again.
+        Some(sandboxes) => is_removed(Path::new(sandboxes)),
+        None => mounts.map(Path::new).any(|source| source.starts_with(data_dir) && is_removed(source)),
+    }
+}
+
 /// Whether a container or network with these labels is left over. `is_lost` tells whether the node with a data directory
 /// could not find it again.
 fn is_leftover(
@@ -185,4 +194,23 @@ fn is_leftover(
                 is_temporary && owner::look(path, here) == Owner::Gone
             }
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopped_container_is_lost_only_with_the_sandboxes_of_its_agent() {
+        let data = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| data.path().join(name).display().to_string();
+        std::fs::create_dir(path("agent")).expect("created");
+        let secret = [path("agent/removed-secret")];
+        let is_lost = |sandboxes: Option<&str>| {
+            let labels =
+                sandboxes.map(|name| (labels::SANDBOXES.to_owned(), path(name))).into_iter().collect();
+            has_lost_sandbox(&labels, secret.iter(), data.path())
+        };
+        assert_eq!([Some("agent"), Some("earlier-agent"), None].map(is_lost), [false, true, true]);
+    }
 }
