@@ -440,7 +440,10 @@ impl Consensus {
     ) -> Result<(), Fault> {
         self.snapshot_requested = false;
         if index != self.applied {
-            return Err(Fault(format!("a snapshot of {index} was taken while {} was applied", self.applied)));
+            return Err(Fault::Broken(format!(
+                "a snapshot of {index} was taken while {} was applied",
+                self.applied
+            )));
         }
         let term = raft::Storage::term(self.node.store(), index)?;
         let conf_state = self.node.raft.prs().conf().to_conf_state();

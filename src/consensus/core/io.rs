@@ -254,17 +254,28 @@ pub struct Status {
 
 /// The member found its state broken and must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the consensus log is broken: {0}")]
-pub struct Fault(pub String);
+pub enum Fault {
+    /// Raft or the log is inconsistent.
+    #[error("the consensus log is broken: {0}")]
+    Broken(String),
+    /// The log is older than what this member has promised the leader.
+    #[error("this master has acknowledged entry {acknowledged}, but its log ends at {last}: entries were lost")]
+    LostEntries {
+        /// The index that the leader knows this member to have.
+        acknowledged: u64,
+        /// The last index of the log.
+        last: u64,
+    },
+}
 
 impl From<raft::Error> for Fault {
     fn from(error: raft::Error) -> Self {
-        Self(error.to_string())
+        Self::Broken(error.to_string())
     }
 }
 
 impl From<protobuf::ProtobufError> for Fault {
     fn from(error: protobuf::ProtobufError) -> Self {
-        Self(error.to_string())
+        Self::Broken(error.to_string())
     }
 }

@@ -128,10 +128,7 @@ impl Consensus {
         let (raft, last) = (&self.node.raft, self.node.raft.raft_log.last_index());
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
         if is_heartbeat && message.term >= raft.term && message.commit > last {
-            return Err(Fault(format!(
-                "this member acknowledged entry {}, but its log ends at {last}: entries were lost",
-                message.commit
-            )));
+            return Err(Fault::LostEntries { acknowledged: message.commit, last });
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use super::handle::{
     Answer, Handle, Link, MAX_INPUTS_PER_STEP, MAX_QUEUED_REQUESTS, Machine, MemberConfig, MemberError,
     ProposeError, Request, SINGLE_MEMBER_TICK_INTERVAL,
 };
-use crate::core::{Consensus, Effect, Input, ProposalRefusal, Role, SNAPSHOT, StoredLog, recover};
+use crate::core::{Consensus, Effect, Fault, Input, ProposalRefusal, Role, SNAPSHOT, StoredLog, recover};
 use crate::link::{Frame, Network, PeerEvent};
 
 /// Starts a member with the log in `store`. `make` builds the state machine from the last snapshot, which is empty if
@@ -177,7 +177,7 @@ impl<M: Machine> Member<M> {
         }));
         let has_changed = match handled {
             Ok(Ok(())) => self.perform(effects)?,
-            Ok(Err(fault)) => return Err(broken(&fault.to_string())),
+            Ok(Err(fault)) => return Err(fatal_of(&fault)),
             Err(_) => return Err(broken("raft panicked; the log above says where")),
         };
         if !has_changed && !is_start {
@@ -334,6 +334,19 @@ fn disk_failed(error: &StoreError) -> Fatal {
         format!("the registry's disk failed: {error}"),
         "The node ends so that it acknowledges nothing that may be lost",
     )
+}
+
+fn fatal_of(fault: &Fault) -> Fatal {
+    match fault {
+        Fault::Broken(_) => broken(&fault.to_string()),
+        // An older copy of the data directory is the cause here, not the remedy.
+        Fault::LostEntries { .. } => Fatal::new(
+            format!(
+                "the data directory has gone back in time, for example with the snapshot of a VM: {fault}"
+            ),
+            "Run `mesita cluster remove` for this node on another master, empty its data directory, and let it join again with --join",
+        ),
+    }
 }
 
 fn broken(problem: &str) -> Fatal {
