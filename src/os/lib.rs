@@ -23,6 +23,7 @@ pub mod load;
 pub mod notify;
 pub mod open_files;
 pub mod owner;
+mod path_walk;
 pub mod pidfd;
 pub mod port_holder;
 pub mod private_socket;

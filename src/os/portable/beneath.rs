@@ -1,15 +1,10 @@
-//! Confines a path to a directory by opening one component after the other, without following links.
+//! Confines a path to a directory without the help of the kernel.
 
-use std::fs::File;
 use std::io;
-use std::path::{Component, Path};
-
-use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat};
-use nix::sys::stat::Mode;
+use std::path::Path;
 
 use super::{USE_LINUX, needs_linux};
-use crate::beneath::Opened;
+pub(crate) use crate::path_walk::{open, open_directory};
 
 /// Identifies a file in the root directory of a container.
 ///
@@ -17,32 +12,4 @@ use crate::beneath::Opened;
 /// Always: containers run in a virtual machine.
 pub fn identify(_root: &Path, _path: &Path) -> io::Result<(u64, u64)> {
     Err(needs_linux("looking into the mounts of a container", USE_LINUX))
-}
-
-/// Opens a file for reading, and follows only links that end below `root`.
-pub(crate) fn open(root: &Path, relative: &Path) -> io::Result<Opened> {
-    let root = root.canonicalize()?;
-    let resolved = root.join(relative).canonicalize()?;
-    // `openat2` of Linux reports a path that leaves the directory with the same error.
-    let below = resolved.strip_prefix(&root).map_err(|_| Errno::EXDEV)?;
-    // A link that appears from now on makes the walk fail. Without NONBLOCK opening a FIFO would wait for its writer.
-    walk(&root, below, OFlag::O_NONBLOCK | OFlag::O_NOCTTY)
-}
-
-/// Opens a directory, and follows no links below `root`.
-pub(crate) fn open_directory(root: &Path, relative: &Path) -> io::Result<Opened> {
-    walk(root, relative, OFlag::O_DIRECTORY)
-}
-
-fn walk(root: &Path, relative: &Path, flags: OFlag) -> io::Result<Opened> {
-    let flags = flags | OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut file = File::open(root)?;
-    for component in relative.components() {
-        match component {
-            Component::Normal(name) => file = openat(&file, name, flags, Mode::empty())?.into(),
-            Component::CurDir => {}
-            _ => return Err(Errno::EXDEV.into()),
-        }
-    }
-    Ok(Opened { file, path: std::path::absolute(root.join(relative))? })
 }
