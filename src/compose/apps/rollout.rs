@@ -107,6 +107,27 @@ mod tests {
     }
 
     #[test]
+    fn an_overlay_network_is_an_ordinary_one() {
+        let with = |network: &str| {
+            let text = format!(
+                "{{name: a, services: {{web: {{image: i, networks: [back]}}}}, networks: {{back: {network}}}}}"
+            );
+            let loaded = read(&[("compose.yaml", &text)]).expect("a valid file");
+            let mapped =
+                apps(&loaded.project, &BTreeMap::new(), &Options { state_directory: "/state".into() });
+            (
+                mapped.expect("apps").apps,
+                Vec::from_iter(loaded.warnings.into_iter().map(|warning| warning.path)),
+            )
+        };
+        let (plain, _) = with("{}");
+        assert_eq!(with("{driver: overlay, attachable: true}"), (plain.clone(), Vec::new()));
+        let encrypted = with("{driver: overlay, driver_opts: {encrypted: 'true'}}");
+        assert_eq!(encrypted, (plain.clone(), vec!["networks.back.driver_opts".to_owned()]));
+        assert_ne!(with("{driver: macvlan}").0, plain);
+    }
+
+    #[test]
     fn autoscaling_becomes_a_part_of_the_policy_if_it_is_complete() {
         let (labels, _) =
             mapped("{}, x-mesita: {autoscale: {max: 5, cpus: 0.25, requests: 10, down_cooldown: 1m}}");

@@ -1,12 +1,14 @@
 //! Reads the top-level `networks`, `volumes`, `secrets` and `configs`.
 
+use std::collections::BTreeMap;
+
 use mesita_api::task_labels::AddressRange;
 
 use super::references::Target;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{FileContent, Network, Volume};
 use crate::reader::not_honoured;
-use crate::reader::problem::ProblemKind;
+use crate::reader::problem::{ProblemKind, WarningKind};
 
 /// Whether something exists outside of the project, and the name that the old form `external: {name: …}` gives it.
 fn external(fields: &mut Fields<'_>) -> (bool, Option<String>) {
@@ -34,6 +36,10 @@ fn other_keys<'a>(cursor: &Cursor<'a>) -> Vec<(&'a str, Cursor<'a>)> {
     entries
 }
 
+/// For `driver_opts` of a network with `driver: overlay`.
+const OVERLAY_OPTIONS: &str =
+    "an overlay network is an ordinary project network here, so the options of its driver have no effect";
+
 pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Network {
     let (is_external, name) = engine_name(key, project, fields);
     // Only overlay networks of Docker Swarm need this.
@@ -46,12 +52,19 @@ pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Netw
         )
     };
     let (ipam_driver, ipam_options, ranges) = fields.mapping("ipam", ipam).unwrap_or_default();
+    let driver = fields.text("driver").filter(|driver| driver != "default");
+    let driver_options = fields.text_pairs("driver_opts");
+    // Every project network spans all nodes, which is what a Swarm stack file asks for with this driver.
+    let is_overlay = driver.as_deref() == Some("overlay");
+    if is_overlay && let Some(options) = fields.get("driver_opts") {
+        options.warning(WarningKind::PartlyHonoured { limit: OVERLAY_OPTIONS });
+    }
     let network = Network {
         position: Some(fields.cursor.place.position()),
         name,
         is_external,
-        driver: fields.text("driver").filter(|driver| driver != "default"),
-        driver_options: fields.text_pairs("driver_opts"),
+        driver: driver.filter(|_| !is_overlay),
+        driver_options: if is_overlay { BTreeMap::new() } else { driver_options },
         is_internal: fields.flag("internal"),
         labels: fields.text_pairs("labels"),
         ranges,
