@@ -17,7 +17,7 @@ impl FullNode {
         let shop = ComposeFolder::new()?;
         let dev = Dev::start(&["--agent-resources", "cpus:1;mem:1024;disk:1024;ports:[31000-31099]"]);
         let node = Self { dev, shop, update };
-        node.save("exec sleep 1000");
+        node.save(": >/tmp/ready; exec sleep 1000");
         node.succeeds(&["deploy"]);
         let batch = json!({ "cmd": "exec sleep 1000", "cpus": 0.25, "mem": 8, "instances": 5 });
         assert_eq!(node.dev.send("PUT", "/v2/apps/batch", &batch).0, 201);
@@ -28,9 +28,9 @@ impl FullNode {
     fn save(&self, script: &str) {
         let resources = json!({ "reservations": { "cpus": "0.25" } });
         let deploy = json!({ "replicas": 3, "resources": resources, "update_config": self.update });
-        let web = self
-            .shop
-            .service(script, json!({ "deploy": deploy, "network_mode": "none", "restart": "always" }));
+        let check = json!({ "test": "test -e /tmp/ready", "interval": "1s", "retries": 100 });
+        let keys = json!({ "deploy": deploy, "healthcheck": check, "network_mode": "none", "restart": "always", "tmpfs": ["/tmp"] });
+        let web = self.shop.service(script, keys);
         self.shop.save(&json!({ "services": { "web": web } }));
     }
 
@@ -70,7 +70,7 @@ fn a_broken_release_costs_one_instance_and_its_rollback_gets_the_room_back() {
     assert_eq!(after.iter().filter(|id| before.contains(id)).count(), 2);
     assert_eq!(node.batch_tasks(), 1);
 
-    node.save("exec sleep 1001");
+    node.save(": >/tmp/ready; exec sleep 1001");
     node.succeeds(&["deploy"]);
     let replaced = node.containers();
     assert!(replaced.len() == 3 && replaced.iter().all(|id| !after.contains(id)), "{replaced:?}");
@@ -81,7 +81,7 @@ fn a_broken_release_costs_one_instance_and_its_rollback_gets_the_room_back() {
 fn a_service_that_starts_first_waits_for_room_and_says_so() {
     let Some(node) = FullNode::start(json!({ "order": "start-first" })) else { return };
     let before = node.containers();
-    node.save("exec sleep 1001");
+    node.save(": >/tmp/ready; exec sleep 1001");
     let says_why = |text: &str| text.contains("waits for room") && text.contains("order: stop-first");
     for arguments in [&["plan"][..], &["deploy", "--detach"]] {
         let text = node.succeeds(arguments);

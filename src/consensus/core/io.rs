@@ -259,7 +259,9 @@ pub enum Fault {
     #[error("the consensus log is broken: {0}")]
     Broken(String),
     /// The log is older than what this member has promised the leader.
-    #[error("this master has acknowledged entry {acknowledged}, but its log ends at {last}: entries were lost")]
+    #[error(
+        "this master has acknowledged entry {acknowledged}, but its log ends at {last}: entries were lost"
+    )]
     LostEntries {
         /// The index that the leader knows this member to have.
         acknowledged: u64,
