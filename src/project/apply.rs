@@ -32,7 +32,7 @@ use crate::workload::Workload;
 
 /// Time for which `up`, `deploy` and tests let services without a health check run before they count as started. Most programs that cannot start
 /// end earlier.
-pub const MIN_RUN_TIME: Duration = Duration::from_secs(1);
+pub const MIN_RUN_TIME: Duration = mesita_api::projects::crash_loop::MIN_RUN;
 
 /// Apps that are ready to be sent.
 #[derive(Default)]

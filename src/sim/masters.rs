@@ -495,6 +495,7 @@ impl Process {
         let master = Master::new(config, &self.state, serial, now);
         let mut services = Services::new(Arc::clone(self.state.service()), self.rng.bits());
         services.refresh_agents(&State::default(), &self.state);
+        services.set_min_run(mesita_api::projects::crash_loop::MIN_RUN);
         set_features(&mut services, self.state.version(), self.records_copies);
         let (seen, calls) = (self.state.clone(), CallQueue::default());
         self.term = Some(Term { number, serial, master, services, seen, stream: None, calls });

@@ -30,6 +30,8 @@ pub mod crash_loop {
     pub const MAX_ENDS: u32 = 10;
     /// Number of crashes within the minimal run time at which a change fails. Those while another service starts do not count.
     pub const MAX_EARLY_CRASHES: u32 = 3;
+    /// Time for which a service without a health check must run to count as started. Most programs that cannot start exit earlier.
+    pub const MIN_RUN: Duration = Duration::from_secs(1);
     /// The minimal run time after a crash. A busy machine needs seconds to report the next one.
     pub const MIN_RUN_AFTER_CRASH: Duration = Duration::from_secs(5);
     /// The reason of such a failure.

@@ -140,6 +140,31 @@ fn a_broken_release_on_a_full_node_costs_one_instance() {
 }
 
 #[test]
+fn without_a_health_check_a_new_instance_counts_only_after_its_minimum_run() {
+    for (order, stops_at_start) in [("stop-first", 1), ("start-first", 0)] {
+        let update = json!({ "order": order });
+        let (mut script, _) = running(&web(3, 1, &update));
+        script.core.set_min_run(seconds(2));
+        script.put(&[web(3, 2, &update)]);
+        script.commit();
+        let stopped = script.take_kills();
+        assert_eq!(stopped.len(), stops_at_start, "{order}");
+        stopped.iter().for_each(|task| report(&mut script, task, TaskKilled));
+        let crashing = offer(&mut script, ONE_PLACE).remove(0);
+        report(&mut script, &crashing, TaskRunning);
+        script.run_for(seconds(1));
+        report(&mut script, &crashing, TaskFailed);
+        script.run_for(seconds(5));
+        assert_eq!(script.take_kills(), [""; 0], "{order}");
+
+        let working = offer(&mut script, ONE_PLACE).remove(0);
+        report(&mut script, &working, TaskRunning);
+        script.run_for(seconds(2));
+        assert_eq!(script.take_kills().len(), 1, "{order}");
+    }
+}
+
+#[test]
 fn an_update_that_also_scales_down_keeps_all_room_until_it_is_ready() {
     let update = json!({ "order": "stop-first" });
     let (mut script, _) = running(&web(3, 1, &update));

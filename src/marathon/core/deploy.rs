@@ -151,6 +151,7 @@ impl Services {
         self.note_absent_dependencies(id);
         self.note_departures(id);
         let pause_end = self.advance_pauses(id, now.mono);
+        let min_run_end = self.advance_min_runs(id, now.mono);
         self.follow_replacement(id);
         self.skip_needless_rotation(id);
         self.release_unneeded(id, effects);
@@ -187,7 +188,11 @@ impl Services {
         let next_failure_check = self.forget_failures(id, is_quiet, now.mono);
         let in_place_kill = self.in_place_kill_deadline(id, now.mono);
         let instance_deadlines = self.instances_of(id).filter_map(|(_, status)| status.deadline());
-        let next = instance_deadlines.chain(delayed).chain(next_failure_check).chain(in_place_kill);
+        let next = instance_deadlines
+            .chain(delayed)
+            .chain(next_failure_check)
+            .chain(in_place_kill)
+            .chain(min_run_end);
         let next =
             next.chain(next_readiness_check).chain(head_start_end).chain(pause_end).chain(room_search_end);
         let next = next.chain(next_image_load).chain(next_ping).chain(next_route_check).chain(turn_end).min();
@@ -384,7 +389,7 @@ fn surplus(
     old.sort_by_key(|(instance, status)| (instance.version_ns <= served_ns, status.health()));
     // Keep as many healthy instances as required, but always kill those beyond the allowed number (Marathon's rolling
     // restart).
-    let ready = new.iter().filter(|(_, status)| status.has_passed_readiness());
+    let ready = new.iter().filter(|(_, status)| status.is_proven());
     let healthy_new = ready.filter(|(_, status)| status.is_healthy_or_completed()).count();
     let healthy = healthy_new + old.iter().filter(|(_, status)| status.is_healthy_or_completed()).count();
     let above = (new.len() + old.len())

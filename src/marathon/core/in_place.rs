@@ -338,8 +338,7 @@ impl Services {
         let id = target.app.id();
         let is_changing = |status: &InstanceStatus| {
             let is_new = status.instance.version_ns >= target.replace_before_ns;
-            status.killing
-                || is_new && !status.is_inactive() && !(status.is_ready() && status.has_passed_readiness())
+            status.killing || is_new && !status.is_inactive() && !(status.is_ready() && status.is_proven())
         };
         self.unrecorded(id).next().is_some()
             || self.instances_of(id).any(|(_, status)| is_changing(status))

@@ -64,6 +64,8 @@ pub(super) struct InstanceStatus {
     /// Set if the instance should not stay on its agent.
     pub(super) departure: Option<Departure>,
     pub(super) update_pause: UpdatePause,
+    /// The time that a new instance without a health check must run ([`super::min_run`]).
+    pub(super) min_run: UpdatePause,
     /// When the framework last sent a KILL.
     pub(super) kill_sent: Option<Mono>,
     pub(super) checks: Vec<CheckStatus>,

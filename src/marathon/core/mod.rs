@@ -72,6 +72,7 @@ mod link_tests;
 mod maintenance;
 mod matcher;
 mod metrics;
+mod min_run;
 mod nodes;
 mod offer_sample;
 #[cfg(test)]

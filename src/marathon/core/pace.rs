@@ -78,7 +78,7 @@ impl Services {
     }
 }
 
-fn is_ready_successor(status: &InstanceStatus, target: &TargetVersion) -> bool {
+pub(super) fn is_ready_successor(status: &InstanceStatus, target: &TargetVersion) -> bool {
     status.instance.version_ns >= target.replace_before_ns
         && status.is_ready()
         && status.has_passed_readiness()

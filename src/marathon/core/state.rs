@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesita_api::v1;
 use mesita_api::v1::scheduler::{self, call};
@@ -81,6 +82,8 @@ pub struct Services {
     pub(super) port_index: PortIndex,
     pub(super) default_load: DefaultLoad,
     pub(super) hold_proposals: HoldProposals,
+    /// See [`Services::set_min_run`].
+    pub(super) min_run: Duration,
     pub(super) releases: ReleasedReservations,
     /// The last unused offer of each host, while an app waits.
     pub(super) unused_offers: BTreeMap<String, UnusedOffer>,
@@ -136,6 +139,7 @@ impl Services {
             port_index: PortIndex::default(),
             default_load: DefaultLoad::default(),
             hold_proposals: HoldProposals::default(),
+            min_run: Duration::ZERO,
             releases: ReleasedReservations::default(),
             unused_offers: BTreeMap::new(),
             directory_reports: DirectoryReports::default(),

@@ -232,6 +232,7 @@ impl ServiceLoop {
     ) -> Term {
         let (view, now) = (self.registry.view(), self.clock.now());
         let mut core = Services::new(Arc::clone(view.service()), rand::random());
+        core.set_min_run(mesita_api::projects::crash_loop::MIN_RUN);
         follow_registry(&mut core, &RegistryState::default(), &view);
         let unchecked = core.checked_tasks().map(str::to_owned).collect();
         let (changes, observers) = (ChangeQueue::default(), Observers::new(now.mono));
