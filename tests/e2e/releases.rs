@@ -79,7 +79,11 @@ fn the_page_offers_the_rollback_beside_the_failure() {
     let dev = Dev::start(&[]);
     let Some(mut browser) = Browser::open(dev.ready["ui"].as_str().expect("the page")) else { return };
     for (number, command, outcome) in [(1, "sleep 1000", "succeeded"), (2, "exit 3", "failed")] {
-        let labels = json!({ "mesita/project": "shop", "mesita/service": "web", "mesita/restart": "no" });
+        // Otherwise the old instance would survive, and the rollback would have nothing to replace.
+        let stop_first = json!({ "update": { "order": "stop-first" } }).to_string();
+        let labels = json!({
+            "mesita/project": "shop", "mesita/service": "web", "mesita/restart": "no", "mesita/deploy": stop_first,
+        });
         let app = json!({ "id": "/shop/web", "cmd": command, "cpus": 0.01, "mem": 8, "labels": labels });
         let monitor = (number == 2).then_some(60_000);
         let apply = json!({ "services": [{ "app": app }], "monitorMs": monitor });
