@@ -67,6 +67,26 @@ def check_rollback(cell: Cell) -> None:
     expect_equal("the verdicts", project.verdicts(), ["succeeded", "failed", "succeeded"])
 
 
+def check_moved_tag(cell: Cell) -> None:
+    """After the tag has moved, the next release runs the new image.
+
+    The lab has no registry, so the image comes from the client's engine. The tests in
+    tests/e2e/registry_deploys.rs use a real one.
+    """
+    image = "registry.example.com/shop/web:main"
+    project = cell.open_project("busybox")
+    build_image(project, image, web_dockerfile("version-1"))
+    web = {"ports": ["8000:80"], "pull_policy": "never"}
+    project.write_compose(cell.source.yaml, {"services": {"web": web}})
+    project.start()
+    expect_equal("the first answer", project.get("web", 8000), "version-1")
+    if cell.setting is Setting.TEST:
+        return
+    build_image(project, image, web_dockerfile("version-2"))
+    project.run("mesita up -d" if cell.setting is Setting.UP else "mesita deploy")
+    expect_equal("the answer after the tag has moved", project.get("web", 8000), "version-2")
+
+
 def check_placement(cell: Cell) -> None:
     """Three nodes follow the rules, one node names the rule that it cannot follow, and a laptop ignores them."""
     project = cell.open_project("busybox", "postgres:15")
@@ -135,6 +155,7 @@ ROWS = [
             Setting.TEST: "A test starts its copy of a project once, and has no command for a second release."
         },
     ),
+    Row("guides/registry", check_moved_tag),
     Row("guides/placement", check_placement),
     Row("guides/scaling#follow-the-load", check_autoscale, NO_INGRESS_IN_TESTS),
 ]
