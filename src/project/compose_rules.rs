@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Project;
 
-/// Finds the first mistake. `mesita compose` rejects it, and other commands warn about it.
+/// Finds the first mistake, for `mesita compose`. Other commands warn about container names, and follow a `start_interval`.
 pub(crate) fn check(project: &Project) -> Result<()> {
     check_container_names(project)?;
     check_start_intervals(project)
@@ -24,7 +24,7 @@ fn check_start_intervals(project: &Project) -> Result<()> {
 }
 
 /// Rejects a `container_name` that several containers would get.
-fn check_container_names(project: &Project) -> Result<()> {
+pub(crate) fn check_container_names(project: &Project) -> Result<()> {
     let mut owners = BTreeMap::new();
     for (name, service) in project.services.iter().filter(|(_, service)| service.replicas > 0) {
         let Some(container) = &service.container_name else { continue };
@@ -63,11 +63,19 @@ mod tests {
     }
 
     #[test]
-    fn other_commands_only_warn() {
-        let files = loaded("services: {web: {image: a, healthcheck: {test: 'true', start_interval: 1s}}}");
-        let reporter = RecordingReporter::default();
-        check_early(&files, &reporter).expect("earlier versions accepted this");
-        let warnings = reporter.warnings().join("\n");
-        assert!(warnings.contains("web: healthcheck.start_interval requires"), "{warnings}");
+    fn other_commands_warn_only_about_container_names() {
+        let warnings = |text: &str| {
+            let reporter = RecordingReporter::default();
+            check_early(&loaded(text), &reporter).expect("earlier versions accepted this");
+            reporter.warnings().join("\n")
+        };
+        let twins =
+            warnings("services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}");
+        assert!(twins.contains("is already in use by a; Docker Compose rejects this"), "{twins}");
+        // Tests add this key to every service.
+        assert_eq!(
+            warnings("services: {web: {image: a, healthcheck: {test: 'true', start_interval: 1s}}}"),
+            ""
+        );
     }
 }

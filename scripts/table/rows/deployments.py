@@ -79,9 +79,11 @@ def check_moved_tag(cell: Cell) -> None:
     web = {"ports": ["8000:80"], "pull_policy": "never"}
     project.write_compose(cell.source.yaml, {"services": {"web": web}})
     project.start()
-    expect_equal("the first answer", project.get("web", 8000), "version-1")
     if cell.setting is Setting.TEST:
+        # A test finds a service by its container port, and has no second release.
+        expect_equal("the answer", project.get("web", 80), "version-1")
         return
+    expect_equal("the first answer", project.get("web", 8000), "version-1")
     build_image(project, image, web_dockerfile("version-2"))
     project.run("mesita up -d" if cell.setting is Setting.UP else "mesita deploy")
     expect_equal("the answer after the tag has moved", project.get("web", 8000), "version-2")

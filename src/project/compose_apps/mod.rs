@@ -41,7 +41,7 @@ pub(crate) fn check_early(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Ve
         reporter.warning(&warning);
     }
     // Earlier versions deployed such files, so they are still accepted.
-    if let Err(mistake) = crate::compose_rules::check(&loaded.project) {
+    if let Err(mistake) = crate::compose_rules::check_container_names(&loaded.project) {
         reporter.warning(&format!("{}; Docker Compose rejects this", mistake.message));
     }
     Ok(early.warnings)
