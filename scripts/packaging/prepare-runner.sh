@@ -27,5 +27,13 @@ if [ "${1:-}" = --release ]; then
     [ -e /proc/sys/fs/binfmt_misc/qemu-aarch64 ] || cat /usr/lib/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register
 fi
 
+# With cgroup v2, a group that has processes cannot pass controllers to its children. The container's root group has ours, so
+# they move to a child first. A process that starts meanwhile makes the attempt fail.
+if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
+    mkdir -p /sys/fs/cgroup/init
+    timeout 10 bash -c '
+        until xargs -rn1 </sys/fs/cgroup/cgroup.procs >/sys/fs/cgroup/init/cgroup.procs 2>/dev/null
+            sed -E "s/[^ ]+/+&/g" /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control; do sleep 0.1; done'
+fi
 setsid --fork dockerd >/var/log/dockerd.log 2>&1 </dev/null
 timeout 60 sh -c 'until docker version >/dev/null 2>&1; do sleep 1; done' || { cat /var/log/dockerd.log >&2; exit 1; }

@@ -83,11 +83,15 @@ pub enum Bug {
     GiveAwayRoom,
     /// An update stops an old instance to make room, although its plan says that it waits.
     StopForRoom,
+    /// An instance that a faulty engine cannot start or show waits for that engine.
+    WaitForEngine,
+    /// Such an instance is replaced on another node although it has data.
+    MoveStrandedData,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 39] = [
         Self::AnswerBeforeSync,
         Self::VoteTwice,
         Self::ApplyTwice,
@@ -125,6 +129,8 @@ impl Bug {
         Self::ForgetDigest,
         Self::GiveAwayRoom,
         Self::StopForRoom,
+        Self::WaitForEngine,
+        Self::MoveStrandedData,
     ];
 }
 

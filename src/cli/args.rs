@@ -119,6 +119,9 @@ pub(crate) enum Command {
     /// Wait until services end, and exit with the exit code of the first service that you name.
     Wait(Wait),
     /// Print what happens to services, as it happens: deployments, starts, ends and changes of health.
+    ///
+    /// With `--since` or `--until`, print the history that the cluster has recorded instead: releases, task failures, lost nodes,
+    /// conditions, alerts and commands.
     Events(Events),
     /// Change the number of instances of a service.
     Scale(Scale),

@@ -1,12 +1,13 @@
 //! The agents of the cluster, as the registry records them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::agent_names::{machine_name, node_name};
 use mesita_api::transfers::Machine;
 use mesita_api::v1;
 use mesita_base::time::Timestamp;
+use mesita_messages::node_conditions::Conditions;
 
 /// What the registry records of an agent that is not gone.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +18,8 @@ pub struct KnownAgent {
     pub is_reachable: bool,
     /// Whether it takes tasks.
     pub availability: AgentAvailability,
+    /// The faults of its engine and its disks.
+    pub conditions: Conditions,
 }
 
 /// Whether an agent takes tasks.
@@ -42,12 +45,19 @@ pub struct Nodes {
     /// The names of nodes, by the host name or address that instances record. Clusters on a developer's machine have
     /// none.
     names: BTreeMap<String, String>,
+    /// The IDs of the agents that have conditions.
+    faulty: BTreeSet<String>,
 }
 
 impl KnownAgent {
     /// Whether new instances may start on the agent.
     pub fn takes_tasks(&self) -> bool {
         self.is_reachable && self.availability == AgentAvailability::Active
+    }
+
+    /// Whether it takes tasks and has no condition, so that work can move there now.
+    pub fn is_ready(&self) -> bool {
+        self.takes_tasks() && self.conditions.is_empty()
     }
 
     /// Whether instances may stay on the agent.
@@ -124,6 +134,16 @@ impl Nodes {
         self.agents.values().filter(|agent| agent.takes_tasks())
     }
 
+    /// The agents to which work can move now.
+    pub fn ready(&self) -> impl Iterator<Item = &KnownAgent> {
+        self.agents.values().filter(|agent| agent.is_ready())
+    }
+
+    /// The agents that have conditions.
+    pub fn faulty(&self) -> impl Iterator<Item = &KnownAgent> {
+        self.faulty.iter().filter_map(|id| self.get(id))
+    }
+
     /// The name for people of the machine with this host name or address.
     pub fn name<'a>(&'a self, host: &'a str) -> &'a str {
         self.names.get(host).map_or(host, String::as_str)
@@ -136,6 +156,11 @@ impl Nodes {
 
     /// Replaces or removes an agent. Its name stays, because volumes and failures may still refer to the machine.
     pub fn set(&mut self, id: String, agent: Option<KnownAgent>) {
+        if agent.as_ref().is_some_and(|agent| !agent.conditions.is_empty()) {
+            self.faulty.insert(id.clone());
+        } else {
+            self.faulty.remove(&id);
+        }
         let Some(agent) = agent else {
             self.agents.remove(&id);
             return;

@@ -205,7 +205,7 @@ pub fn spread_refusal(
         return Some("it has as many replicas as max_replicas_per_node allows".to_owned());
     }
     let loads = std::cell::LazyCell::new(|| machine_loads(view));
-    let better = view.nodes().active().find(|agent| {
+    let better = view.nodes().ready().find(|agent| {
         let can_reach_data = location.is_none_or(|location| location.host == agent.info.hostname);
         if !can_reach_data || replicas_near(view, app.id(), agent, placed) >= here {
             return false;

@@ -66,7 +66,8 @@ pub use pods::{ContainerSpec, PodSpec, check_pod, check_reserved_by_pod, is_pod_
 pub use policies::Policies;
 pub use ports::{HostPort, PortSpec, Protocols, SERVICE_PORTS, UsedPort, colliding_ports};
 pub use replacement::{
-    Surroundings, UpgradeLimits, contested_port, needed_from_all, replacement, upgrade_limits,
+    OldInstance, Surroundings, UpgradeLimits, contested_port, needed_from_all, replacement,
+    replacement_of_all, upgrade_limits,
 };
 pub use secrets::{check_secret_name, needed_secrets};
 pub use spec::{AppSpec, KillSelection, NetworkMode};

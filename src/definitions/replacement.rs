@@ -7,6 +7,8 @@
 //! data, address or port. An `upgradeStrategy` other than Marathon's default is followed as written. A lack of resources or
 //! quota is not such a conflict: a Marathon app, and a service with `order: start-first`, waits for room.
 
+use std::collections::BTreeMap;
+
 use mesita_api::deploy_policy::UpdateOrder;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
@@ -67,6 +69,35 @@ pub fn replacement(old: &AppSpec, new: &AppSpec, surroundings: Surroundings) -> 
         min_healthy = 0;
     }
     Replacement { order, waits_for_room, min_healthy }
+}
+
+/// An instance that an update replaces.
+#[derive(Clone, Copy, Debug)]
+pub struct OldInstance<'a> {
+    /// The version of its definition.
+    pub version_ns: i64,
+    /// `None` if the definition is unreadable. It is then assumed to use the same data as the new one.
+    pub app: Option<&'a AppSpec>,
+    /// Whether the instance was already asked to stop.
+    pub is_stopping: bool,
+}
+
+/// How instances of `new` replace old instances, which may have several definitions. The one that interrupts the most decides.
+/// Returns `None` if there are no old instances.
+pub fn replacement_of_all<'a>(
+    old: impl Iterator<Item = OldInstance<'a>>,
+    new: &'a AppSpec,
+    surroundings: impl Fn(&AppSpec) -> Surroundings,
+) -> Option<Replacement> {
+    let (mut running, mut stopping) = (BTreeMap::new(), BTreeMap::new());
+    for instance in old {
+        let versions = if instance.is_stopping { &mut stopping } else { &mut running };
+        versions.insert(instance.version_ns, instance.app.unwrap_or(new));
+    }
+    // An instance that is already stopping must not make the others stop earlier.
+    let deciding = if running.is_empty() { stopping } else { running };
+    let plans = deciding.into_values().map(|old| replacement(old, new, surroundings(old)));
+    plans.max_by(|one, other| one.order.cmp(&other.order))
 }
 
 /// What a new instance can use on a node only when no old instance is running there.

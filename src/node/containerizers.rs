@@ -85,6 +85,7 @@ pub(super) async fn start_containerizers(
             log_checkpoint_dir: notes,
             run_id: config.run_id.clone(),
             allowed: config.docker.clone(),
+            is_node: config.peers.is_some(),
             sharing: config.engine_sharing,
             rotation,
             services: link.services.clone(),

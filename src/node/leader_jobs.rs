@@ -14,18 +14,23 @@ use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_ingress::{Cluster, Controller};
 use mesita_messages::ServiceStatusApi;
+use mesita_messages::event_log::{Event, EventKind};
+use mesita_messages::node_conditions::NodeCondition;
 use mesita_messages::services::ServiceSummary;
 use mesita_network::discovery;
+use mesita_registry::core::RECORDS_EVENTS;
 use mesita_registry::run::{Leadership, Registry};
 use mesita_state::State;
 use tokio::sync::watch;
 
+use super::event_records::EventRecords;
 use super::in_process_leader::MasterApis;
 use super::master::Environment;
 use super::membership::BucketBackups;
 
 /// The master on which they run.
 struct OwnMaster {
+    events: EventRecords,
     registry: Registry,
     services: Arc<dyn MarathonApi>,
     service_status: Arc<dyn ServiceStatusApi>,
@@ -45,6 +50,7 @@ pub(super) fn start(
     let (config, keys) = (environment.config.ingress.clone(), environment.secret_keys.clone());
     let (registry, clock) = (apis.registry.clone(), Arc::clone(clock));
     let master = Arc::new(OwnMaster {
+        events: EventRecords::new(registry.clone(), Arc::clone(&clock)),
         registry: registry.clone(),
         services: Arc::clone(&apis.marathon),
         service_status: Arc::clone(&apis.service_status),
@@ -129,5 +135,28 @@ impl mesita_alerts::Cluster for OwnMaster {
 
     async fn change_secret(&self, request: SecretRequest) -> Result<(), MarathonError> {
         self.services.call(Request::Secrets(request), None).await.map(drop)
+    }
+
+    fn conditions(&self) -> Vec<NodeCondition> {
+        self.registry.view().conditions().collect()
+    }
+
+    /// Only a cluster of nodes has an authority. Nobody is on call for the others.
+    fn records_alerts(&self) -> bool {
+        let view = self.registry.view();
+        view.version() >= RECORDS_EVENTS && view.authority().is_some()
+    }
+
+    fn recorded_alerts(&self) -> Vec<Event> {
+        self.registry
+            .view()
+            .events()
+            .of_kind(EventKind::Alert)
+            .map(|recorded| recorded.event.clone())
+            .collect()
+    }
+
+    async fn record(&self, events: Vec<Event>) {
+        self.events.record(events).await;
     }
 }

@@ -17,6 +17,7 @@ mod damage;
 mod data;
 mod dns;
 mod error;
+mod event_records;
 mod fault_hooks;
 mod flags;
 mod in_process_leader;

@@ -31,12 +31,13 @@ use super::damage::{Copies, explain, explain_store};
 use super::data::Data;
 use super::dns::Dns;
 use super::error::StartError;
+use super::event_records::EventRecords;
 use super::flags;
 use super::in_process_leader::{InProcessLeader, MasterApis};
 use super::journal::{Journal, What};
 use super::listen::{self, BoundListeners};
 use super::master_links::{ApiSetup, LeaderLink, MasterGroup, RegistrySetup, keep_address, registry_setup};
-use super::metrics::{LinkMetrics, LogMetrics, MeasuredParts, SharedParts};
+use super::metrics::{FaultMetrics, LogMetrics, MeasuredParts, SharedParts};
 use super::sessions::{MasterSessions, NodeSessions};
 use super::start::serve;
 #[cfg(feature = "tls")]
@@ -284,6 +285,7 @@ impl RunningMaster {
             .merge(mesita_server::history_router(leading))
             .merge(sessions_router(environment, &registry))
             .merge(image_routes)
+            .merge(events_router(&registry, clock))
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));
         let router = mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Master(diagnostics));
@@ -370,7 +372,7 @@ fn metrics(
     let mut parts: Vec<Arc<dyn MetricsApi>> = vec![master.clone(), service.clone(), Arc::new(log)];
     if number == 0 {
         parts.push(environment.shared_parts.clone());
-        parts.push(Arc::new(LinkMetrics(registry.clone(), environment.node_reports.clone())));
+        parts.push(Arc::new(FaultMetrics(registry.clone(), environment.node_reports.clone())));
     }
     Arc::new(MeasuredParts(parts))
 }
@@ -410,6 +412,10 @@ fn tags(
     environment.config.peers.as_ref()?;
     let keys = environment.secret_keys.clone();
     Some(mesita_marathon::run::Tags { registry: registry.clone(), agents: master.clone(), keys })
+}
+
+fn events_router(registry: &Registry, clock: &Arc<SystemClock>) -> axum::Router {
+    mesita_server::events_router(Arc::new(EventRecords::new(registry.clone(), Arc::clone(clock))))
 }
 
 fn tags_router(

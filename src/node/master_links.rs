@@ -112,6 +112,8 @@ impl PeerListener {
                 jobs.spawn("api tokens", Arc::clone(&tokens).watch(jobs.shutdown()));
                 let (router, archives) =
                     super::archives::of_master(jobs, registry, environment, endpoint.dialler(), router)?;
+                let records = super::event_records::EventRecords::new(registry.clone(), Arc::clone(clock));
+                let router = mesita_server::recording_commands(router, Arc::new(records));
                 let answers = (router.clone(), Arc::clone(&tokens));
                 let directory = Arc::new(environment.directory.clone());
                 let local = LocalApis {

@@ -11,6 +11,7 @@ use mesita_api::metrics::{JointMetrics, Kind, Metrics, Timer, Writer};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
 use mesita_base::time::Clock as _;
+use mesita_messages::node_conditions::NodeCondition;
 use mesita_registry::run::{Registry, Status};
 
 use super::dns::Dns;
@@ -63,19 +64,21 @@ impl MetricsApi for SharedParts {
     }
 }
 
-/// The links between machines, as a master knows them while it leads.
-pub(super) struct LinkMetrics(pub(super) Registry, pub(super) NodeReports);
+/// The broken links between machines and the conditions of nodes, as a master knows them while it leads.
+pub(super) struct FaultMetrics(pub(super) Registry, pub(super) NodeReports);
 
-struct BrokenLinks(Vec<BrokenLink>);
+struct Faults(Vec<BrokenLink>, Vec<NodeCondition>);
 
 #[async_trait]
-impl MetricsApi for LinkMetrics {
+impl MetricsApi for FaultMetrics {
     async fn metrics(&self, _timeout: Option<Duration>) -> Box<dyn Metrics> {
-        Box::new(BrokenLinks(self.1.broken_links(&self.0.view(), SystemClock::new().now().wall)))
+        let view = self.0.view();
+        let conditions = if self.0.is_leader() { view.conditions().collect() } else { Vec::new() };
+        Box::new(Faults(self.1.broken_links(&view, SystemClock::new().now().wall), conditions))
     }
 }
 
-impl Metrics for BrokenLinks {
+impl Metrics for Faults {
     fn write(&self, out: &mut Writer) {
         out.own_family(
             "broken_link",
@@ -84,6 +87,14 @@ impl Metrics for BrokenLinks {
         );
         for BrokenLink { from, to, address } in &self.0 {
             out.own_sample(&[("from", from), ("to", to), ("address", address)], 1_u64);
+        }
+        out.own_family(
+            "node_condition",
+            Kind::Gauge,
+            "1 for each condition that a node has, as the leader knows",
+        );
+        for NodeCondition { node, condition, .. } in &self.1 {
+            out.own_sample(&[("name", node), ("condition", condition.name())], 1_u64);
         }
     }
 }

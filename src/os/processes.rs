@@ -8,8 +8,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 pub use crate::system::processes::{
-    boot, details, environment, find_program, has_mount, innermost_id, is_here, is_in_cgroup, look, marked,
-    own_children, own_mounts, path_of_pipe, root_of, snapshot, variable,
+    boot, details, environment, find_program, has_mount, innermost_id, is_alive, is_here, is_in_cgroup, look,
+    marked, own_children, own_mounts, path_of_pipe, root_of, snapshot, variable,
 };
 use crate::users::Account;
 

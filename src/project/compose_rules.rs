@@ -45,12 +45,39 @@ pub(crate) fn check_container_names(project: &Project) -> Result<()> {
     Ok(())
 }
 
+/// Warns of the services of a Swarm stack file that stay down after a crash, because mesita follows Compose.
+pub(crate) fn restart_warning(project: &Project) -> Option<String> {
+    let affected = project.services.iter().filter(|(_, service)| {
+        service.rollout.relies_on_swarm_restarts && service.replicas > 0 && service.schedule.is_none()
+    });
+    let names = Vec::from_iter(affected.map(|(name, _)| name.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "{names}: there is no restart policy, so a container that exits stays down, as with Docker Compose. Docker Swarm would restart it. Add `restart: always`, or `restart: \"no\"` to silence this warning"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::compose_apps::check_early;
     use crate::fixtures_tests::{RecordingReporter, loaded};
     use crate::selection::select;
+
+    #[test]
+    fn only_a_swarm_service_without_any_restart_policy_gets_a_warning() {
+        let text = "services:
+          web: {image: a, deploy: {replicas: 2}}
+          agent: {image: a, deploy: {mode: global}}
+          plain: {image: a}
+          never: {image: a, restart: 'no', deploy: {replicas: 2}}
+          swarm: {image: a, deploy: {replicas: 2, restart_policy: {condition: on-failure}}}
+          off: {image: a, deploy: {replicas: 0}}";
+        let warning = restart_warning(&loaded(text).project).expect("a warning");
+        assert!(warning.starts_with("agent, web: there is no restart policy"), "{warning}");
+        assert_eq!(restart_warning(&loaded("services: {plain: {image: a}}").project), None);
+    }
 
     #[test]
     fn a_container_name_serves_one_container() {

@@ -2,7 +2,6 @@
 
 use mesita_api::projects::Release;
 use mesita_client::Result;
-use mesita_client::services::outage::through_outage;
 use mesita_client::services::projects::ProjectClient;
 
 /// Why [`follow`] has returned.
@@ -24,17 +23,7 @@ pub(crate) async fn follow<T>(
 ) -> Result<Followed<T>> {
     tokio::select! {
         biased;
-        release = Box::pin(finished_release(client, number)) => Ok(Followed::Finished(Box::new(release?))),
+        release = Box::pin(client.finished_release(number)) => Ok(Followed::Finished(Box::new(release?))),
         result = Box::pin(renderer) => Ok(Followed::Rendered(result)),
-    }
-}
-
-/// Waits for the verdict on a release, even across a change of leader. Each request is a long poll, so the loop needs no pause.
-pub(crate) async fn finished_release(client: &ProjectClient, number: u64) -> Result<Release> {
-    loop {
-        let release = through_outage(|| client.release(number)).await?;
-        if release.verdict.is_some() {
-            return Ok(release);
-        }
     }
 }

@@ -26,6 +26,7 @@ use super::shipment::{ProjectSecrets, Shipment};
 use super::volumes::TemporaryVolumes;
 use super::workload::Workload;
 use super::{app_files, cluster_search};
+use crate::compose_rules;
 use crate::local::project_state::ProjectState;
 
 /// What the user has chosen to deploy.
@@ -293,6 +294,12 @@ impl Definitions {
     ) -> Result<(Vec<Workload>, ProjectSecrets)> {
         let nodes = self.choose_images(target, false, reporter).await?;
         Box::pin(self.into_apps_on(target, nodes, reporter)).await
+    }
+
+    /// A warning for `deploy` about the services of a Swarm stack file that will not be restarted.
+    #[must_use]
+    pub fn restart_warning(&self) -> Option<String> {
+        compose_rules::restart_warning(&self.compose.as_ref()?.project)
     }
 
     /// The first half of [`Definitions::into_apps_for`]: chooses the images if the cluster consists of nodes.

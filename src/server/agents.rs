@@ -14,6 +14,7 @@ use mesita_base::id::AgentId;
 
 use super::access::Caller;
 use super::error::{Answer, Refusal, text};
+use super::events::of_call;
 use super::messages::{accepted, encoded, read_call};
 use super::project_scope::{check_agent_call, check_volume, hide_other_files};
 
@@ -31,12 +32,13 @@ async fn handle(State(api): Api, Path(id): Path<String>, request: Request) -> An
     let (parts, body) = request.into_parts();
     let call = read_call::<Call>(&parts.headers, body).await?;
     let caller = Caller::of(&parts.extensions);
-    let allowed = caller.permissions.check_call(call.r#type().as_str_name()).map_err(ApiError::Forbidden);
+    let name = call.r#type().as_str_name();
+    let allowed = caller.permissions.check_call(name).map_err(ApiError::Forbidden);
     allowed.and_then(|()| check_agent_call(&call, &caller)).map_err(Refusal::at(parts.uri.path()))?;
     let response = api.ask_agent(AgentId::from(id), call, caller.principal.clone()).await;
     let mut response = response.map_err(Refusal::at(parts.uri.path()))?;
     if response.r#type.is_none() {
-        return Ok(text(StatusCode::OK, ""));
+        return Ok(of_call(text(StatusCode::OK, ""), name));
     }
     hide_other_files(&mut response, &caller);
     let encoding = accepted(&parts.headers)?;

@@ -17,6 +17,7 @@ mod compress;
 mod container_callers;
 mod diagnostics;
 mod error;
+mod events;
 mod executor;
 #[cfg(test)]
 mod executor_tests;
@@ -60,6 +61,7 @@ use axum::Router;
 use axum::middleware::from_fn;
 use axum::routing::MethodRouter;
 pub use diagnostics::{OwnProcess, with_diagnostics};
+pub use events::{EventApi, events_router, recording_commands};
 pub use faults::faults_router;
 pub use history::history_router;
 pub use marathon::at_marathon_port;

@@ -17,6 +17,7 @@ use mesita_api::{ApiError, validate};
 
 use super::access::Caller;
 use super::error::{Answer, Refusal, post_only, text};
+use super::events::of_call;
 use super::messages::{accepted, encoded, read_call};
 use super::{prefix, project_scope};
 
@@ -47,7 +48,7 @@ async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> An
         return Ok(encoded(super::body::document_body(response), encoding));
     }
     let Some(mut response) = api.call(call, caller.principal.clone()).await.map_err(refused)? else {
-        return Ok(text(status_without_response(kind), ""));
+        return Ok(of_call(text(status_without_response(kind), ""), kind.as_str_name()));
     };
     project_scope::hide_other_tasks(&mut response, &caller);
     Ok(encoded(encoding.encode(&response), encoding))

@@ -9,7 +9,8 @@ use mesita_agent::core::container::{
 };
 use mesita_agent::core::{Agent, Config, Effect, Input};
 use mesita_api::agent_protocol::from_agent;
-use mesita_api::resources::Resources;
+use mesita_api::deploy_policy::node_attributes;
+use mesita_api::resources::{Resources, attributes};
 use mesita_api::v1::TaskState;
 use mesita_api::{ApiError, v1};
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
@@ -18,6 +19,7 @@ use mesita_base::time::{Mono, Now, Timestamp};
 
 use super::containers::{Container, ContainerEvent, ContainerState, image_reference};
 use super::disk::Disk;
+use super::engines::Engine;
 use super::executor_calls::QueuedTask;
 use super::executors::ExecutorEvent;
 use super::frameworks::rank;
@@ -102,6 +104,9 @@ pub(super) struct Machine {
     last_id: Option<AgentId>,
     pub(super) disk: Disk,
     pub(super) containers: BTreeMap<ContainerId, Container>,
+    pub(super) engine: Engine,
+    /// Whether its agent has the name of a node.
+    pub(super) is_node: bool,
     /// Whether the faults are over, so that executors behave well.
     pub(super) is_calm: bool,
     /// Number of calls of custom executors so far.
@@ -127,6 +132,8 @@ impl Machine {
             last_id: None,
             disk: Disk::default(),
             containers: BTreeMap::new(),
+            engine: Engine::default(),
+            is_node: false,
             is_calm: false,
             executor_calls: 0,
             executor_answer: None,
@@ -139,6 +146,10 @@ impl Machine {
         let resources = Resources::parse(RESOURCES).expect("valid");
         let mut config = Config::new("/work".into(), SocketAddr::from(([127, 0, 0, 1], port)), resources);
         config.hostname = self.hostname();
+        if self.is_node {
+            config.attributes =
+                attributes::parse(&format!("{}:node-{}", node_attributes::NAME, self.number)).expect("valid");
+        }
         let mut agent = Agent::new(config, seed);
         let known = agent.recover(&self.disk.pairs()).expect("readable checkpoints");
         let known: Vec<ContainerId> = known.into_iter().map(|spec: LaunchSpec| spec.container_id).collect();
@@ -367,6 +378,7 @@ impl Machine {
         out: &mut Vec<Output>,
     ) {
         let Some(container) = self.containers.get_mut(container_id) else { return };
+        let Some(what) = self.engine.pass(container_id, what) else { return };
         let container_id = container_id.clone();
         let input = match (what, container.state) {
             (ContainerEvent::Starts, ContainerState::Starting) => {

@@ -107,7 +107,7 @@ impl World {
             }
             EventKind::FullDisk => self.crash_drawn(draw, lasts + Duration::from_secs(5)),
             EventKind::ShortOfRoom => {
-                self.agent(host, AgentInput::DiskSpace { is_short: true });
+                self.agent(host, AgentInput::DiskSpace { shortage: Some("no space".to_owned()) });
                 self.checker.volumes.full_disks.insert(host);
                 self.repair_after(lasts, Repair::DiskSpace { host });
             }
@@ -146,7 +146,7 @@ impl World {
             Repair::SlowNetwork => self.conditions.slow_network = false,
             Repair::LateMessages => self.conditions.late_messages = false,
             Repair::DiskSpace { host } => {
-                self.agent(host, AgentInput::DiskSpace { is_short: false });
+                self.agent(host, AgentInput::DiskSpace { shortage: None });
                 self.checker.volumes.full_disks.remove(&host);
             }
         }

@@ -8,6 +8,7 @@
 //! Most seeds have three masters and three agents, some have one master or five. `schedule` lists the faults and the
 //! actions of clients. The *data worlds* number each write to a volume, and `data::rules` says what must hold for them.
 //! The *update worlds* (`updates`) compare releases with their plans, mostly on full clusters.
+//! The *engine worlds* (`engines`) have Docker engines that die, hang and fill up.
 //!
 //! # Checks after each step
 //!
@@ -47,6 +48,7 @@ mod containers;
 mod data;
 mod disk;
 mod drains;
+mod engines;
 mod events;
 mod executor_calls;
 mod executors;
@@ -75,6 +77,7 @@ mod updates;
 mod world;
 
 pub use data::{Counts, run_data_world};
+pub use engines::run_engine_world;
 pub use schedule::{EventKind, PlannedEvent};
 pub use shrink::shrink;
 pub use updates::run_update_world;

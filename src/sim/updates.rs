@@ -331,7 +331,7 @@ impl World {
     }
 
     /// Has the leader plan and propose a release. Returns its number and its plan.
-    fn begin_release(&mut self, change: &ProjectChange) -> Result<(u64, ReleasePlan), String> {
+    pub(super) fn begin_release(&mut self, change: &ProjectChange) -> Result<(u64, ReleasePlan), String> {
         let leader = self.leader().ok_or("there is no leader")?;
         let id = self.rng.uuid().to_string();
         let mut result = Err("the leader is down".to_owned());

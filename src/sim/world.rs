@@ -580,7 +580,7 @@ impl World {
         }
         for host in (0..self.agents.len()).filter(|host| !self.broken.contains(host)).collect::<Vec<_>>() {
             self.enqueue_within(10, SimEvent::AgentBoot { host });
-            self.agent(host, AgentInput::DiskSpace { is_short: false });
+            self.agent(host, AgentInput::DiskSpace { shortage: None });
         }
     }
 }

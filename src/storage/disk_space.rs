@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use mesita_base::host::{MIN_FREE_BYTES, min_free_bytes};
-use mesita_os::disk::{Space, allocate, space};
+use mesita_os::disk::{Space, allocate, lacks_inodes, space};
 use mesita_os::files::create_private;
 
 use super::Faults;
@@ -38,19 +38,36 @@ pub struct DiskSpace {
     was_short: AtomicBool,
 }
 
-/// A disk has too little free space.
+/// A disk has too little free space, or too few free inodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the disk of {} is nearly full: {:.1} MiB are free. The node accepts new work again at {:.1} MiB",
-    .directory.display(), in_mib(*.free), in_mib(*.wanted)
-)]
-pub struct Shortage {
-    /// The data directory.
-    pub directory: PathBuf,
-    /// Bytes that are free.
-    pub free: u64,
-    /// Bytes that should be free.
-    pub wanted: u64,
+pub enum Shortage {
+    /// Too few bytes are free.
+    #[error(
+        "the disk of {} is nearly full: {:.1} MiB are free. The node accepts new work again at {:.1} MiB",
+        .directory.display(), in_mib(*.free), in_mib(*.wanted)
+    )]
+    Space {
+        /// The data directory.
+        directory: PathBuf,
+        /// Bytes that are free.
+        free: u64,
+        /// Bytes that should be free.
+        wanted: u64,
+    },
+    /// Hardly any more files can be created.
+    #[error("the disk of {} is nearly out of inodes. The node accepts new work again when files are removed", .0.display())]
+    Inodes(PathBuf),
+}
+
+impl Shortage {
+    /// Describes the shortage without figures, so that the text stays the same while it lasts.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        match self {
+            Self::Space { directory, .. } => format!("{} is out of space", directory.display()),
+            Self::Inodes(directory) => format!("{} is out of inodes", directory.display()),
+        }
+    }
 }
 
 /// The free space on the disk of one store.
@@ -68,7 +85,7 @@ impl StoreDiskSpace {
     pub fn shortage(&self) -> Option<Shortage> {
         if self.faults.is_full(&self.store) {
             let directory = PathBuf::from(format!("{} (an injected fault)", self.store));
-            return Some(Shortage { directory, free: 0, wanted: MIN_FREE_BYTES });
+            return Some(Shortage::Space { directory, free: 0, wanted: MIN_FREE_BYTES });
         }
         self.disk.as_ref()?.shortage()
     }
@@ -157,16 +174,18 @@ impl DiskSpace {
     pub fn shortage(&self) -> Option<Shortage> {
         let space = space(&self.directory)?;
         let has_ballast = self.has_ballast.load(Ordering::Relaxed);
-        let wanted = wanted(space, self.was_short.load(Ordering::Relaxed), has_ballast);
-        self.was_short.store(space.free < wanted, Ordering::Relaxed);
-        if space.free >= wanted && !has_ballast && !self.is_disk_full.load(Ordering::Relaxed) {
+        let was_short = self.was_short.load(Ordering::Relaxed);
+        let wanted = wanted(space, was_short, has_ballast);
+        let shortage = if space.free < wanted {
+            Some(Shortage::Space { directory: self.directory.clone(), free: space.free, wanted })
+        } else {
+            lacks_inodes(&self.directory, was_short).then(|| Shortage::Inodes(self.directory.clone()))
+        };
+        self.was_short.store(shortage.is_some(), Ordering::Relaxed);
+        if shortage.is_none() && !has_ballast && !self.is_disk_full.load(Ordering::Relaxed) {
             self.prepare();
         }
-        (space.free < wanted).then(|| Shortage {
-            directory: self.directory.clone(),
-            free: space.free,
-            wanted,
-        })
+        shortage
     }
 }
 
@@ -237,7 +256,7 @@ mod tests {
     #[test]
     fn a_shortage_says_where_and_how_much() {
         let shortage =
-            Shortage { directory: PathBuf::from("/data"), free: 3 * MIB / 2, wanted: MIN_FREE_BYTES };
+            Shortage::Space { directory: PathBuf::from("/data"), free: 3 * MIB / 2, wanted: MIN_FREE_BYTES };
         let text = shortage.to_string();
         assert!(text.contains("/data") && text.contains(" 1.5 MiB") && text.contains(" 64.0 MiB"), "{text}");
     }

@@ -107,6 +107,7 @@ fn publish_ports(project: &mut Project, published: &[(String, u16)]) {
                     host_ip: Some(Ipv4Addr::LOCALHOST.into()),
                     protocol,
                     name: None,
+                    is_local: false,
                 });
             }
         }

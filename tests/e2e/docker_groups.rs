@@ -143,6 +143,7 @@ fn containerizer(folder: &tempfile::TempDir) -> (DockerContainerizer, UnboundedR
         log_checkpoint_dir: folder.path().join("notes"),
         run_id: Some(own_run_id()),
         allowed: HostAccess::default(),
+        is_node: false,
         sharing: Default::default(),
         rotation: Rotation::default(),
         services: None,

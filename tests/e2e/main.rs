@@ -123,6 +123,7 @@ mod secrets;
 mod services;
 mod several_machines;
 mod sharing;
+mod sick_engines;
 mod stream_ends;
 mod support;
 mod task_ends;

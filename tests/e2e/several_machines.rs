@@ -21,6 +21,8 @@ use crate::support::{TOKEN, end, output_of, program, signal_process, wait_for};
 pub(crate) struct OtherEngine {
     process: Child,
     folder: TempDir,
+    /// The command that runs it in its network.
+    network: Vec<String>,
 }
 
 impl OtherEngine {
@@ -58,25 +60,48 @@ impl OtherEngine {
             settings.as_object_mut().expect("settings").remove("storage-driver");
         }
         fs::write(path("settings.json"), settings.to_string()).expect("written");
-        let log = path("log");
+        let network: Vec<String> = network.iter().map(|word| (*word).to_owned()).collect();
+        let mut engine = Self { process: Self::spawn(&network, folder.path()), folder, network };
+        engine.wait_until_ready();
+        Some(engine)
+    }
+
+    fn spawn(network: &[String], folder: &Path) -> Child {
         // An engine without a bridge removes `docker0`, which would be that of the machine's own engine.
-        let process = Command::new(network[0])
+        Command::new(&network[0])
             .args(&network[1..])
             .args(["dockerd", "--config-file"])
-            .arg(path("settings.json"))
+            .arg(folder.join("settings.json"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(&log).expect("a file"))
+            .stderr(File::create(folder.join("log")).expect("a file"))
             .spawn()
-            .expect("dockerd starts");
-        let mut engine = Self { process, folder };
+            .expect("dockerd starts")
+    }
+
+    fn wait_until_ready(&mut self) {
         wait_for("another Docker engine", || {
-            let has_ended = !matches!(engine.process.try_wait(), Ok(None));
-            let said = fs::read_to_string(&log).unwrap_or_default();
+            let has_ended = !matches!(self.process.try_wait(), Ok(None));
+            let said = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
             assert!(!has_ended, "another Docker engine cannot run here: {said}");
             said.contains("API listen on").then_some(())
         });
-        Some(engine)
+    }
+
+    /// Stops it as `systemctl stop` does.
+    pub(crate) fn stop(&mut self) {
+        self.signal("TERM");
+        wait_for("the end of the engine", || self.process.try_wait().expect("a child"));
+    }
+
+    /// Starts an engine that has stopped.
+    pub(crate) fn start_again(&mut self, has_live_restore: bool) {
+        let path = self.folder.path().join("settings.json");
+        let mut settings: Value = serde_json::from_slice(&fs::read(&path).expect("settings")).expect("JSON");
+        settings["live-restore"] = json!(has_live_restore);
+        fs::write(path, settings.to_string()).expect("written");
+        self.process = Self::spawn(&self.network, self.folder.path());
+        self.wait_until_ready();
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
@@ -102,6 +127,10 @@ impl OtherEngine {
 
 impl Drop for OtherEngine {
     fn drop(&mut self) {
+        // A failed test may have left it frozen.
+        if matches!(self.process.try_wait(), Ok(None)) {
+            self.signal("CONT");
+        }
         end(&mut self.process);
         // Engines leave the mounts of network namespaces behind.
         let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();

@@ -217,7 +217,7 @@ impl Agent {
         let Some(check) = &mut task.checks.check else { return };
         check.next = Some(now.mono.after(check.interval));
         let found = check_status(result, task.checks.status.as_ref());
-        if found != task.checks.status {
+        if found != task.checks.status && *result != ProbeResult::NotRun {
             task.checks.status = found;
             let reason = Some(Reason::TaskCheckStatusUpdated);
             let update = NewStatus { reason, ..NewStatus::new(State::TaskRunning, Source::Executor) };
@@ -255,6 +255,9 @@ enum HealthOutcome {
 /// Evaluates a health check result. Failures count only after the grace period, which ends early with the first
 /// success.
 fn evaluate(health: &mut Health, result: &ProbeResult, now: Mono) -> HealthOutcome {
+    if *result == ProbeResult::NotRun {
+        return HealthOutcome::Unchanged;
+    }
     if is_success(result) {
         health.failures = 0;
         health.has_succeeded = true;
@@ -291,7 +294,7 @@ fn is_success(result: &ProbeResult) -> bool {
         ProbeResult::Http(code) => (200..400).contains(code),
         ProbeResult::Tcp(connected) => *connected,
         ProbeResult::Command { code, .. } => *code == 0,
-        ProbeResult::Failed(_) => false,
+        ProbeResult::Failed(_) | ProbeResult::NotRun => false,
     }
 }
 
@@ -305,6 +308,7 @@ fn describe(result: &ProbeResult) -> String {
         }
         ProbeResult::Command { code, output } => format!("the command exited with status {code}: {output}"),
         ProbeResult::Failed(problem) => problem.clone(),
+        ProbeResult::NotRun => "the check could not run".to_owned(),
     }
 }
 

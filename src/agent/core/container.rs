@@ -13,6 +13,7 @@ use mesita_api::task_labels::{NetworkSettings, TaskService};
 use mesita_api::v1;
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 use mesita_base::time::Timestamp;
+use mesita_messages::node_conditions::Conditions;
 use mesita_messages::release_image::ReleaseImage;
 
 /// How a container is run.
@@ -282,6 +283,8 @@ pub enum ContainerEvent {
         /// What the launch waits for, and how far it is.
         message: String,
     },
+    /// The conditions of the Docker engine have changed.
+    Engine(Conditions),
     /// The container's first process ended, and no other process of the container is left.
     Exited {
         /// Which container.
@@ -361,6 +364,8 @@ pub enum ProbeResult {
         /// The end of its output, for messages. Empty if the containerizer does not read it.
         output: String,
     },
-    /// The probe could not run or exceeded its timeout; the text says why.
+    /// The probe failed or exceeded its timeout; the text says why.
     Failed(String),
+    /// The engine could not run the probe. That says nothing about the task, so its last result stands.
+    NotRun,
 }

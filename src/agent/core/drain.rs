@@ -1,4 +1,4 @@
-//! Pausing offers while the disk is short of space, and draining, which makes the agent leave its cluster.
+//! Draining, which makes the agent leave its cluster.
 //!
 //! A drain has five steps: the master stops offering the agent's resources; the service framework replaces its
 //! instances; the agent kills the remaining tasks; the frameworks acknowledge the terminal updates; the agent
@@ -50,21 +50,6 @@ pub(super) enum Drain {
 }
 
 impl Agent {
-    /// Tells the master when the disk gets short of space, and when it has enough again. Meanwhile the master does
-    /// not offer the agent's resources.
-    pub(super) fn on_disk_space(&mut self, is_short: bool) {
-        if self.is_short != is_short {
-            self.is_short = is_short;
-            if self.link.is_registered() {
-                self.send_pausing(is_short);
-            }
-        }
-    }
-
-    pub(super) fn send_pausing(&mut self, is_paused: bool) {
-        self.send_to_master(from_agent::Message::Pausing(agent_protocol::Pausing { is_paused }));
-    }
-
     /// Starts a drain. The master hears of it before any task ends, so that it places no replacement on this agent.
     pub(super) fn on_drain(&mut self, now: Now) {
         if self.drain.is_some() {

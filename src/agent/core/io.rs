@@ -8,6 +8,7 @@ use mesita_api::access::ExecutorCaller;
 use mesita_api::agent_protocol::{from_agent, to_agent};
 use mesita_api::v1::executor;
 use mesita_base::id::ContainerId;
+use mesita_messages::node_conditions::Conditions;
 
 use super::container::{
     ContainerEvent, Exit, LaunchFailure, LaunchSpec, Probe, ProbeResult, Signal, Started,
@@ -121,9 +122,11 @@ pub enum Input {
     Drain,
     /// The result of a check of the free disk space.
     DiskSpace {
-        /// The disk has too little space for more tasks.
-        is_short: bool,
+        /// What the disk lacks for more tasks, if anything.
+        shortage: Option<String>,
     },
+    /// The conditions of the Docker engine have changed.
+    Engine(Conditions),
     /// [`super::Agent::next_deadline`] has passed.
     Tick,
 }
@@ -134,6 +137,7 @@ impl From<ContainerEvent> for Input {
             ContainerEvent::LaunchProgress { container_id, message } => {
                 Self::LaunchProgress { container_id, message }
             }
+            ContainerEvent::Engine(conditions) => Self::Engine(conditions),
             ContainerEvent::Exited { container_id, exit, out_of_memory, .. } => {
                 Self::Exited { container_id, exit, out_of_memory }
             }

@@ -42,6 +42,9 @@ impl Agent {
     /// Registers over a new connection, and reports the agent's frameworks, executors, tasks and operations.
     pub(super) fn on_connected(&mut self, now: Now) {
         self.link.connect(now.mono);
+        // The report comes first, because a registration without one clears the recorded conditions.
+        self.conditions.forget_report();
+        self.report_conditions();
         let capabilities = capabilities();
         let (version, agent_info) = (MESOS_VERSION.to_owned(), self.info());
         let address = Some(self.config.ip_address.to_string());
@@ -213,9 +216,10 @@ impl Agent {
         self.master_moves_services = registered.moves_services();
         self.send_draining(now);
         // By default, masters assume enough disk space.
-        if self.is_short {
+        if self.conditions.is_data_disk_full() {
             self.send_pausing(true);
         }
+        self.report_conditions();
         for key in self.tasks.keys().cloned().collect::<Vec<_>>() {
             self.send_head(&key, now);
         }

@@ -44,6 +44,7 @@
 
 mod checkpoint;
 mod checks;
+mod conditions;
 mod config;
 pub mod container;
 mod container_calls;

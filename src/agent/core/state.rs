@@ -7,6 +7,7 @@ use mesita_base::id::AgentId;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now};
 
+use super::conditions::MachineConditions;
 use super::config::Config;
 use super::containers::{Container, Containers, KillCause, Owner};
 use super::drain::Drain;
@@ -46,8 +47,7 @@ pub struct Agent {
     pub(super) operator_drain: Option<agent_protocol::Drain>,
     /// The master that has last admitted the agent moves services away before a drain ends their tasks.
     pub(super) master_moves_services: bool,
-    /// The disk has too little space for more tasks.
-    pub(super) is_short: bool,
+    pub(super) conditions: MachineConditions,
     /// The effects of the current input, in order. Empty between inputs.
     pub(super) effects: Vec<Effect>,
 }
@@ -74,7 +74,7 @@ impl Agent {
             drain: None,
             operator_drain: None,
             master_moves_services: false,
-            is_short: false,
+            conditions: MachineConditions::default(),
             effects: Vec::new(),
         }
     }
@@ -118,7 +118,11 @@ impl Agent {
             Input::Persisted { seq } => self.on_persisted(seq, now),
             Input::Stop => self.kill_all(KillCause::Requested, now),
             Input::Drain => self.on_drain(now),
-            Input::DiskSpace { is_short } => self.on_disk_space(is_short),
+            Input::DiskSpace { shortage } => self.on_disk_space(shortage),
+            Input::Engine(observed) => {
+                self.conditions.observe_engine(observed, now.mono);
+                self.report_conditions();
+            }
             Input::Tick => self.on_tick(now),
         }
         self.settle_operator_containers(now);
@@ -153,6 +157,7 @@ impl Agent {
             self.executors.next_deadline(),
             self.link.silence_deadline(),
             self.drain_deadline(),
+            self.conditions.next_deadline(),
             self.operator_containers.next_deadline(),
         ];
         tasks.chain(containers).chain(own).flatten().min()
@@ -163,6 +168,8 @@ impl Agent {
             self.on_disconnected();
             self.effects.push(Effect::Reconnect);
         }
+        self.conditions.clear_expired(now.mono);
+        self.report_conditions();
         self.resend_operations(now);
         let tasks = self.tasks.keys().cloned().collect::<Vec<_>>();
         for key in &tasks {

@@ -23,10 +23,11 @@ use super::handle::{Drained, Handle, Shared};
 use super::inbox::{Inbox, LoopEvent, LoopRequest, drain_requested, grace_is_over, next_message};
 use super::operator_calls::OperatorCalls;
 use super::outbox::Outbox;
+use super::recovery::Recovery;
 use super::sandboxes::Collector;
 use super::{cancellation, secrets, token_key, volumes};
 use crate::containerizer::Containerizer;
-use crate::core::container::{ContainerEvent, Kind, LaunchFailure, LaunchSpec, Survivor};
+use crate::core::container::{ContainerEvent, Kind, LaunchFailure, LaunchSpec};
 use crate::core::{Agent, Config, Effect, Input};
 
 /// Maximum number of concurrent launches; a containerizer may allow fewer.
@@ -148,12 +149,14 @@ impl AgentLoop {
 
     async fn run_to_end(
         &self,
-        container_events: mpsc::UnboundedReceiver<ContainerEvent>,
+        mut container_events: mpsc::UnboundedReceiver<ContainerEvent>,
         requests: mpsc::Receiver<LoopRequest>,
-        shutdown: Shutdown,
+        mut shutdown: Shutdown,
     ) -> Result<(), Fatal> {
         let (mut state, events, writes) = self.begin()?;
-        self.recover(&mut state).await?;
+        if !self.recover(&mut state, &mut container_events, &mut shutdown).await? {
+            return self.stop().await;
+        }
         let in_use = state.agent.sandboxes_in_use();
         let mut sandboxes = Collector::begin(&self.config, in_use, &self.shared.measurements.removals).await;
         let mut disk_limits = DiskWatch::default();
@@ -184,8 +187,8 @@ impl AgentLoop {
             state.note(&input);
             let now = self.clock.now();
             // The timer for disk checks also drives metrics, sandbox removal and disk limits.
-            if let Input::DiskSpace { is_short } = &input {
-                sandboxes.collect_if_due(now, *is_short);
+            if let Input::DiskSpace { shortage } = &input {
+                sandboxes.collect_if_due(now, shortage.is_some());
                 self.measure(&mut state, &mut disk_limits, now).await;
             }
             let mut effects = Vec::new();
@@ -276,7 +279,7 @@ impl AgentLoop {
                 return Ok(Next::Nothing);
             }
             () = sleep_until(deadline) => Input::Tick,
-            _ = inbox.disk_check.tick() => Input::DiskSpace { is_short: self.shortage().is_some() },
+            _ = inbox.disk_check.tick() => Input::DiskSpace { shortage: self.shortage().map(|it| it.summary()) },
             () = drain_requested(&mut inbox.drain) => {
                 inbox.drain = None;
                 Input::Drain
@@ -323,30 +326,31 @@ impl AgentLoop {
         Ok((state, events_receiver, writes))
     }
 
-    /// Restores the agent from its checkpoints and the containers that still exist.
-    async fn recover(&self, state: &mut LoopState) -> Result<(), Fatal> {
+    /// Restores the agent from its checkpoints and the containers that still exist. Returns false if the node stops while the
+    /// agent waits for its engine.
+    async fn recover(
+        &self,
+        state: &mut LoopState,
+        events: &mut mpsc::UnboundedReceiver<ContainerEvent>,
+        shutdown: &mut Shutdown,
+    ) -> Result<bool, Fatal> {
         let pairs = self.store.scan(b"").map_err(storage_failure)?;
         let known = state.agent.recover(&pairs).map_err(storage_failure)?;
         self.shared.logs.recover(&known);
-        let mut survivors: Vec<Survivor> = Vec::new();
-        for (kind, containerizer) in &self.containerizers {
-            let own: Vec<LaunchSpec> = known.iter().filter(|spec| spec.kind == *kind).cloned().collect();
-            state.kinds.extend(own.iter().map(|spec| (spec.container_id.clone(), *kind)));
-            survivors.extend(containerizer.recover(state.agent.id().cloned(), own).await.map_err(
-                |problem| {
-                    Fatal::new(
-                        format!("cannot recover the tasks of the previous run: {problem}"),
-                        "Check that the Docker engine runs, or remove the data directory",
-                    )
-                },
-            )?);
-        }
+        let supported = known.iter().filter(|spec| self.containerizers.contains_key(&spec.kind));
+        state.kinds.extend(supported.map(|spec| (spec.container_id.clone(), spec.kind)));
+        let mut recovery = Recovery::new(state.agent.id().cloned(), self.master.as_ref());
+        let found = recovery.find_survivors(&self.containerizers, &known, events, shutdown).await?;
+        let Some(survivors) = found else { return Ok(false) };
         volumes::remove_leftovers(&self.config.work_dir);
         secrets::remove_leftovers(&self.config.work_dir, |id| state.kinds.contains_key(id));
         let mut effects = Vec::new();
         state.agent.survivors(survivors, self.clock.now(), &mut effects);
+        for event in recovery.into_events() {
+            state.agent.handle(event.into(), self.clock.now(), &mut effects);
+        }
         self.perform(state, effects);
-        Ok(())
+        Ok(true)
     }
 
     /// Uses a new connection, or retries later if the attempt failed.

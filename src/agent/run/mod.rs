@@ -17,6 +17,7 @@ mod inbox;
 mod metrics;
 mod operator_calls;
 mod outbox;
+mod recovery;
 mod sandboxes;
 mod secrets;
 mod sessions;

@@ -22,6 +22,8 @@ pub(crate) enum Kind {
     Machine,
     /// One machine cannot reach another.
     Link,
+    /// A node has a condition.
+    Condition,
     /// A disk has little free space.
     Disk,
     /// The copies of a volume on several machines conflict, and the operator must choose one.
@@ -101,6 +103,7 @@ impl Kind {
         Duration::from_secs(match self {
             Self::Copy | Self::Backup | Self::Archive | Self::Release | Self::Job | Self::Record => 0,
             Self::Machine => 10,
+            Self::Condition => 30,
             Self::Link | Self::Certificate | Self::Service => 60,
             Self::Disk => 300,
         })
@@ -114,6 +117,7 @@ impl Incident {
         match self.kind {
             Kind::Machine => format!("the machine {name} is lost"),
             Kind::Link => format!("the link {name} is broken"),
+            Kind::Condition => name.clone(),
             Kind::Disk => format!("the disk of {name} fills up"),
             Kind::Copy => format!("the copies of the volume {name} need a decision"),
             Kind::Backup => format!("the backup of {name} has failed"),

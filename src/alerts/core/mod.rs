@@ -1,5 +1,6 @@
 //! The decisions about alerts: what is an incident, and which receiver gets which message when.
 
+pub(crate) mod history;
 pub(crate) mod incidents;
 pub(crate) mod observation;
 pub(crate) mod outbox;

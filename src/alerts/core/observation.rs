@@ -18,6 +18,7 @@ use mesita_base::time::Timestamp;
 use mesita_controllers::Records;
 use mesita_definitions::AppSpec;
 use mesita_definitions::routes::covers;
+use mesita_messages::node_conditions::{Condition, NodeCondition};
 use mesita_messages::services::{Diagnosis, ServiceStatus, ServiceSummary};
 use mesita_state::jobs::failed_run;
 use mesita_state::{ProjectRecord, ReleaseOrder, State, shown_release};
@@ -32,7 +33,9 @@ const MAX_NAME_BYTES: usize = 160;
 const MAX_DETAIL_BYTES: usize = 400;
 /// How long a service may be down, or a machine silent, without an alert. A restart takes less.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
-/// The same for a service during a deployment, which may pull an image.
+/// How long a node may have a condition without an alert. A restart of Docker takes less.
+const CONDITION_DELAY: Duration = Duration::from_secs(30);
+/// How long a service may be down during a deployment, which may pull an image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(300);
 /// The same for a service whose volumes are moved, backed up or restored.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3_600);
@@ -85,6 +88,17 @@ impl Observation {
                 self.add_silent_machine(&node.name);
             }
             self.add_health(&node.name, &node.health);
+        }
+    }
+
+    /// Adds the conditions of nodes. Call this after [`Self::add_machines`], which reports a disk that fills up earlier.
+    pub(crate) fn add_conditions(&mut self, conditions: &[NodeCondition]) {
+        for NodeCondition { node, condition, details, .. } in conditions {
+            let of_disk = Incident { kind: Kind::Disk, subject: sanitize(node, MAX_NAME_BYTES) };
+            if *condition != Condition::DataDiskFull || !self.problems.contains_key(&of_disk) {
+                let detail = format!("{details}; {}", condition.remedy());
+                self.add_delayed(Kind::Condition, &condition.describe(node), &detail, CONDITION_DELAY);
+            }
         }
     }
 

@@ -22,6 +22,8 @@ use mesita_api::marathon::{MarathonError, SecretRequest};
 use mesita_api::secrets::SecretValue;
 use mesita_base::time::{Clock, Mono, Now};
 use mesita_crypto::secrets::{CipherError, SecretKeys};
+use mesita_messages::event_log::Event;
+use mesita_messages::node_conditions::NodeCondition;
 use mesita_messages::services::ServiceSummary;
 use mesita_state::{SealedSecret, State};
 use serde::de::DeserializeOwned;
@@ -29,12 +31,19 @@ use serde_json::json;
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use crate::core::history;
 use crate::core::incidents::{Incidents, Observation};
 use crate::core::outbox::{Failure, Outbox, Record};
 use crate::core::receiver::{Format, MAX_RECEIVERS, RECEIVERS, RECORDS, Receiver};
 
 /// Interval between observations, and between the messages to a receiver. Slack accepts one message per second.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The shortest interval between observations that serve only the history.
+const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(7);
+/// In a large cluster, that interval is this many times as long as an observation takes.
+const HISTORY_PAUSE_FACTOR: u32 = 100;
+/// It stays below the recovery period of a service, because a longer gap would restart the delay of its alert.
+const MAX_HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(50);
 /// Time in which the master must answer. The loop then goes on without the answer.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time in which a receiver must answer.
@@ -57,6 +66,18 @@ pub trait Cluster: Send + Sync {
 
     /// Sets or removes a secret.
     async fn change_secret(&self, request: SecretRequest) -> Result<(), MarathonError>;
+
+    /// The conditions of all nodes.
+    fn conditions(&self) -> Vec<NodeCondition>;
+
+    /// Whether the history of this cluster gets its alerts.
+    fn records_alerts(&self) -> bool;
+
+    /// The alerts in the history, oldest first.
+    fn recorded_alerts(&self) -> Vec<Event>;
+
+    /// Adds events to the history.
+    async fn record(&self, events: Vec<Event>);
 }
 
 /// A failure of the alerts themselves.
@@ -119,6 +140,8 @@ struct Alerts<'a> {
     /// The receiver of each of these requests.
     request_receivers: BTreeMap<task::Id, RecordName>,
     warnings: WarningLog,
+    /// When to observe next if there are no receivers.
+    next_history_check: Mono,
 }
 
 /// Sends alerts, and never returns. Drop the future when the master stops leading; that aborts the requests in flight.
@@ -158,6 +181,7 @@ impl<'a> Alerts<'a> {
             requests: JoinSet::new(),
             request_receivers: BTreeMap::new(),
             warnings: WarningLog::default(),
+            next_history_check: Mono::default(),
         }
     }
 
@@ -167,9 +191,13 @@ impl<'a> Alerts<'a> {
         let state = self.cluster.state();
         let receivers = self.read_receivers(&state);
         self.forget_removed_receivers(&receivers, &state).await;
-        if receivers.is_empty() {
-            // Without receivers, the loop does not observe the cluster, so what it has seen becomes outdated.
+        let records_alerts = self.cluster.records_alerts();
+        if receivers.is_empty() && !records_alerts {
+            // The loop does not observe the cluster now, so what it has seen becomes outdated.
             self.incidents = Incidents::default();
+            return;
+        }
+        if receivers.is_empty() && now.mono < self.next_history_check {
             return;
         }
         // A leader that is cut off must send no heartbeat, and leave the messages to its successor.
@@ -177,10 +205,20 @@ impl<'a> Alerts<'a> {
             self.warnings.report(Warning::UnconfirmedLeadership);
             return;
         };
+        let began = Instant::now();
         let observation = self.observe(&status, now).await;
+        let pause = (began.elapsed() * HISTORY_PAUSE_FACTOR)
+            .clamp(HISTORY_CHECK_INTERVAL, MAX_HISTORY_CHECK_INTERVAL);
+        self.next_history_check = now.mono.after(pause);
         self.incidents.update(observation, now.mono);
         for (record_name, receiver) in receivers {
             self.notify(record_name, receiver, now).await;
+        }
+        if records_alerts {
+            let events = history::new_events(&self.cluster.recorded_alerts(), &self.incidents);
+            if !events.is_empty() {
+                self.cluster.record(events).await;
+            }
         }
     }
 
@@ -190,6 +228,7 @@ impl<'a> Alerts<'a> {
         let state = self.cluster.state();
         let mut observation = Observation::default();
         observation.add_machines(status);
+        observation.add_conditions(&self.cluster.conditions());
         observation.add_records(&state);
         let ingress = self.cluster.ingress();
         observation.add_certificates(&ingress.certificates, now.wall);

@@ -91,6 +91,22 @@ impl Cluster for TestCluster {
         }
         Ok(())
     }
+
+    fn conditions(&self) -> Vec<NodeCondition> {
+        Vec::new()
+    }
+
+    fn records_alerts(&self) -> bool {
+        false
+    }
+
+    fn recorded_alerts(&self) -> Vec<Event> {
+        Vec::new()
+    }
+
+    async fn record(&self, events: Vec<Event>) {
+        panic!("this cluster has no history: {events:?}");
+    }
 }
 
 async fn finish_requests(alerts: &mut Alerts<'_>) {

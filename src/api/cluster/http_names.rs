@@ -27,3 +27,8 @@ pub const ARCHIVES_PATH: &str = "/mesita/v1/archives";
 
 /// Path of the API for sessions in running tasks.
 pub const SESSIONS_PATH: &str = "/mesita/v1/sessions";
+
+/// The route with the conditions of the nodes.
+pub const CONDITIONS_PATH: &str = "/mesita/v1/conditions";
+/// The route with the history of the cluster.
+pub const EVENTS_PATH: &str = "/mesita/v1/events";

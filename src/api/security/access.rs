@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::http_names::{AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, SESSIONS_PATH};
+use crate::http_names::{
+    AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, CONDITIONS_PATH, EVENTS_PATH, SESSIONS_PATH,
+};
 use crate::project_scope::ProjectScope;
 use crate::secrets::SECRETS_PATH;
 use crate::{jobs, projects, v1};
@@ -157,7 +159,10 @@ fn check_path_of_project(scope: ProjectScope<'_>, method: &str, path: &str) -> R
         _ if is_below(path, ARCHIVES_PATH) => method != "DELETE",
         _ if [SECRETS_PATH, projects::PATH, jobs::PATH].iter().any(|api| is_below(path, api)) => true,
         ("POST", _) if ["/api/v1", SESSIONS_PATH].contains(&path) => true,
-        _ => is_open_to_all(path) || method == "GET" && ["/version", CLUSTER_PATH].contains(&path),
+        _ => {
+            is_open_to_all(path)
+                || method == "GET" && ["/version", CLUSTER_PATH, CONDITIONS_PATH, EVENTS_PATH].contains(&path)
+        }
     };
     if is_allowed { Ok(()) } else { Err(scope.refusal(path)) }
 }

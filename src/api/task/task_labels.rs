@@ -24,6 +24,8 @@ pub const HEALTH: &str = "mesita/health";
 pub const NETWORKS: &str = "mesita/networks";
 /// Label of a port: the address of the host to which the port is bound.
 pub const HOST_IP: &str = "mesita/host-ip";
+/// The label of a port that only the instance on the same machine answers, as with `mode: host` in Docker Swarm.
+pub const LOCAL_PORT: &str = "mesita/local-port";
 /// Label of an app and of volumes: the compose project that they belong to.
 pub const PROJECT: &str = "mesita/project";
 /// Label of an app and of volumes: the service in that project.
@@ -149,7 +151,8 @@ pub struct TaskLabels {
     pub networks: BTreeMap<String, NetworkSettings>,
     /// Addresses to which host ports are bound. The agent binds all others to its own address.
     pub host_addresses: BTreeMap<u32, IpAddr>,
-    /// The ports of the host that lead to the task, also those that are not among its resources.
+    /// The ports of the host that lead to the task, also those that are not among its resources. Those with
+    /// [`LOCAL_PORT`] are left out, because only the engine binds them.
     pub host_ports: BTreeSet<u16>,
     /// The service of a compose project that the task belongs to.
     pub service: Option<TaskService>,
@@ -282,7 +285,8 @@ impl TaskLabels {
                 host_addresses.insert(port.number, host_address(text)?);
             }
             let scope = port.labels.as_ref().and_then(|labels| value(labels, NETWORK_SCOPE));
-            if scope.is_none_or(|scope| scope == "host") {
+            let is_local = port.labels.as_ref().and_then(|labels| value(labels, LOCAL_PORT)).is_some();
+            if scope.is_none_or(|scope| scope == "host") && !is_local {
                 host_ports.extend(u16::try_from(port.number).ok().filter(|port| *port > 0));
             }
         }

@@ -67,6 +67,7 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
     if arguments.take_routes_from.is_some() && !definitions.are_compose() {
         return Err(ClientError::usage("only a compose project can take routes from another one"));
     }
+    definitions.restart_warning().iter().for_each(|warning| printer.warning(warning));
     let route_source = arguments.take_routes_from.as_deref();
     if arguments.dry_run {
         let plan = Box::pin(plan::of_definitions(definitions, route_source, global)).await?;

@@ -11,6 +11,7 @@ use mesita_api::task_exit::TaskExit;
 use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::LogReader;
+use mesita_client::logs::since;
 use mesita_client::services::agent_names::NamesOfAgents;
 use mesita_client::services::change_signal::ChangeSignal;
 use mesita_client::services::client::MarathonClient;
@@ -21,6 +22,7 @@ use mesita_client::services::state::Health;
 use mesita_client::{Exit, Result, code_of};
 use serde_json::{Value, json};
 
+use super::history::{self, Selection};
 use super::outages::Outages;
 use crate::interaction::signals::Interrupt;
 use crate::output::{Printer, now, plain};
@@ -28,12 +30,20 @@ use crate::output::{Printer, now, plain};
 /// Arguments of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Print only events of these services [default: all services of the project in this folder, lost machines and broken links].
+    /// Print only events of these services [default: all services of the project in this folder, and the nodes].
     services: Vec<String>,
+    /// Print the cluster's history from this time on, such as `12h` or `2026-01-31T22:00:00`, and then follow it.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Print the cluster's history up to this time, and then exit. `0s` is now.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
 }
 
 /// Prints events until an interrupt.
 pub(crate) async fn events(arguments: Events, target: &Target, printer: Printer) -> Result<Exit> {
+    let time = |text: &Option<String>| text.as_deref().map(|text| since::parse(text, now())).transpose();
+    let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
     let services = MarathonClient::new(target)?;
     let only: Option<BTreeSet<String>> = if arguments.services.is_empty() {
         None
@@ -41,10 +51,17 @@ pub(crate) async fn events(arguments: Events, target: &Target, printer: Printer)
         let found = lookup::find_all(&services, &arguments.services, Purpose::Show).await?;
         Some(found.into_iter().map(|named| named.service.id).collect())
     };
+    let printing = async {
+        if since.is_none() && until.is_none() {
+            return watch(services, only.as_ref(), printer).await;
+        }
+        let project = target.project().map(str::to_owned);
+        history::follow(services, &Selection { since, until, services: only, project }, printer).await
+    };
     let mut interrupt = Interrupt::install()?;
     tokio::select! {
         () = interrupt.wait() => Ok(Exit::Ok),
-        failed = Box::pin(watch(services, only.as_ref(), printer)) => failed.map(|()| Exit::Ok),
+        failed = Box::pin(printing) => failed.map(|()| Exit::Ok),
     }
 }
 

@@ -21,6 +21,7 @@ pub(crate) mod explain;
 pub(crate) mod explore;
 pub(crate) mod export;
 pub(crate) mod fault;
+mod history;
 pub(crate) mod image;
 mod image_login;
 pub(crate) mod import;

@@ -1,10 +1,11 @@
-//! Lost machines and broken links, for `mesita events` and `mesita explain`.
+//! Lost machines, broken links and the conditions of nodes, for the commands that show them.
 
 use mesita_api::interfaces::cluster::{BrokenLink, LostMachine, PATH};
 use mesita_base::time::Timestamp;
 use mesita_client::Result;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
+use mesita_messages::node_conditions::{self, ClusterConditions, NodeCondition};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -16,6 +17,18 @@ use crate::output::plain;
 pub(super) struct Outages {
     lost_machines: Vec<LostMachine>,
     pub(super) broken_links: Vec<BrokenLink>,
+    #[serde(skip)]
+    conditions: Vec<NodeCondition>,
+}
+
+/// Asks a cluster for the conditions of its nodes. Earlier versions and Marathon itself have none.
+pub(super) async fn read_conditions(target: &Target) -> Result<ClusterConditions> {
+    let reply = target.client()?.get(node_conditions::PATH).await?;
+    // An earlier version forbids the token of a project every route that it does not know.
+    if [403, 404].contains(&reply.status()) {
+        return Ok(ClusterConditions::default());
+    }
+    read(&checked(reply)?)
 }
 
 impl Outages {
@@ -25,7 +38,7 @@ impl Outages {
         if reply.status() == 404 {
             return Ok(Self::default());
         }
-        read(&checked(reply)?)
+        Ok(Self { conditions: read_conditions(target).await?.conditions, ..read(&checked(reply)?)? })
     }
 
     /// A line for each outage that has begun or ended between this state and a later one.
@@ -60,6 +73,22 @@ impl Outages {
             {
                 let text = format!("the link from {from} to {to} at {address} {}", of_link.1);
                 add(text, of_link.0, &[("from", from), ("to", to), ("address", address)]);
+            }
+        }
+        for (one, other, event) in [(after, self, "condition_began"), (self, after, "condition_cleared")] {
+            for NodeCondition { node, agent_id, condition, details, .. } in &one.conditions {
+                if other
+                    .conditions
+                    .iter()
+                    .all(|other| (&other.agent_id, other.condition) != (agent_id, *condition))
+                {
+                    let name = condition.name().to_owned();
+                    let text = match event {
+                        "condition_began" => format!("{} ({details})", condition.describe(node)),
+                        _ => format!("{name} has cleared on {node}"),
+                    };
+                    add(text, event, &[("node", node), ("agent_id", agent_id), ("condition", &name)]);
+                }
             }
         }
         lines

@@ -17,6 +17,7 @@ use mesita_client::{Exit, Result};
 use mesita_messages::services::ServiceStatus;
 use serde_json::{Value, json};
 
+use super::outages::read_conditions;
 use crate::interaction::live_view;
 use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;
@@ -179,13 +180,15 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
     let is_for_people = arguments.is_for_people(global);
     let lists_all = arguments.all || arguments.names.iter().any(|name| name == "/");
     if !arguments.names.is_empty() && !lists_all {
-        let list = find_named(&services, &arguments.names).await?;
+        let mut list = find_named(&services, &arguments.names).await?;
+        apply_conditions(&mut list, target, is_for_people.then(|| global.printer())).await?;
         if is_for_people {
             note_remedies(&services, &list, global.printer()).await?;
         }
         return Ok(arguments.report(list, true, target, paint).await);
     }
     let mut list = services.with_instances().await?;
+    apply_conditions(&mut list, target, is_for_people.then(|| global.printer())).await?;
     if list.is_empty() && is_for_people {
         global.printer().note("no service is deployed; `mesita deploy FILE` adds one");
     }
@@ -211,6 +214,22 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
         note_remedies(&services, &list, global.printer()).await?;
     }
     Ok(arguments.report(list, false, target, paint).await)
+}
+
+/// Marks the instances that their nodes cannot observe, and warns of the conditions of nodes.
+async fn apply_conditions(
+    list: &mut [(Service, Vec<Instance>)],
+    target: &Target,
+    printer: Option<Printer>,
+) -> Result<()> {
+    let all = Box::pin(read_conditions(target)).await?;
+    let hiding = all.conditions.iter().filter(|one| one.hides_containers);
+    let hiding = Vec::from_iter(hiding.map(|one| one.agent_id.as_str()));
+    list.iter_mut().for_each(|(service, instances)| service.mark_unobserved(instances, &hiding));
+    if let Some(printer) = printer {
+        all.warnings().iter().for_each(|warning| printer.warning(warning));
+    }
+    Ok(())
 }
 
 /// Says what the user must do so that services can start.
@@ -304,9 +323,10 @@ fn overview(
         };
         let healthy = if service.has_checks { service.healthy.to_string() } else { "-".to_owned() };
         let role = instances.iter().find_map(|instance| instance.role);
+        let state = if instances.iter().any(Instance::is_unobserved) { "unknown" } else { service.status() };
         let status = match role {
             Some(role) if service.state() == ServiceStatus::Running => Role::name(role),
-            _ => service.status(),
+            _ => state,
         };
         table.row(vec![
             service.short_name(project).to_owned(),
@@ -326,7 +346,7 @@ fn overview(
             "healthy": service.has_checks.then_some(service.healthy),
             "unhealthy": service.has_checks.then_some(service.unhealthy),
             "restarts": service.restarts(instances),
-            "status": service.status(),
+            "status": state,
             "service_ports": service.ports,
         });
         rows.push(with_role(row, role));

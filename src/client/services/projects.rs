@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::cluster::target::Target;
 use crate::http::{HttpClient, Reply};
 use crate::services::client::{MarathonClient, if_found, if_served, typed};
+use crate::services::outage::through_outage;
 use crate::{ClientError, Exit, Result};
 
 /// Changes one project of a cluster, and asks for its state.
@@ -122,9 +123,19 @@ impl ProjectClient {
     /// # Errors
     /// The cluster does not answer, or does not know the release.
     pub async fn verdict(&self, release: u64) -> Result<Verdict> {
+        Ok(self.finished_release(release).await?.verdict.unwrap_or(Verdict::Superseded))
+    }
+
+    /// Waits until a release has a verdict, even across a change of leader.
+    ///
+    /// # Errors
+    /// The cluster does not know the release, or does not respond for longer than an election takes.
+    pub async fn finished_release(&self, number: u64) -> Result<Release> {
+        // Each request is a long poll, so the loop needs no pause.
         loop {
-            if let Some(verdict) = self.release(release).await?.verdict {
-                return Ok(verdict);
+            let release = through_outage(|| self.release(number)).await?;
+            if release.verdict.is_some() {
+                return Ok(release);
             }
         }
     }

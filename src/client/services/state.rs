@@ -19,6 +19,9 @@ use serde_json::Value;
 
 use crate::cluster::target::url_host;
 
+/// The state of a task whose container cannot be observed.
+const UNKNOWN_STATE: &str = "TASK_UNKNOWN";
+
 /// A service, with the number of its instances in each state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
@@ -42,6 +45,8 @@ pub struct Service {
     pub unhealthy: u64,
     /// Whether it has health checks.
     pub has_checks: bool,
+    /// Whether its tasks run in containers of the engine.
+    needs_engine: bool,
     /// Whether it is a scheduled job.
     pub is_job: bool,
     /// Whether a deployment is changing it.
@@ -155,6 +160,20 @@ impl Service {
         by_instance.values().sum::<u64>() + waiting.map_or(0, |failed| self.restarts_of(&failed.task_id))
     }
 
+    /// Marks the running instances on these agents as unknown, because nothing there can observe their containers.
+    pub fn mark_unobserved(&mut self, instances: &mut [Instance], agent_ids: &[&str]) {
+        let is_unobserved =
+            |one: &&mut Instance| one.is_running() && agent_ids.contains(&one.agent_id.as_str());
+        for instance in instances.iter_mut().filter(is_unobserved).filter(|_| self.needs_engine) {
+            self.running = self.running.saturating_sub(1);
+            self.healthy = self.healthy.saturating_sub(u64::from(instance.health == Health::Healthy));
+            UNKNOWN_STATE.clone_into(&mut instance.state);
+            if instance.health != Health::Unchecked {
+                instance.health = Health::Unknown;
+            }
+        }
+    }
+
     /// Why the last task of the present configuration failed.
     pub fn failure_message(&self) -> Option<&str> {
         Some(self.last_failure.as_ref()?.message.as_str()).filter(|message| !message.is_empty())
@@ -181,6 +200,7 @@ impl Service {
             project: app.label(PROJECT).map(str::to_owned),
             name: app.label(SERVICE).unwrap_or(&app.id).to_owned(),
             replica: app.label(REPLICA).and_then(Replica::parse).map(Box::new),
+            needs_engine: app.container.as_ref().is_some_and(|container| container.docker.is_some()),
             is_job: app.labels.contains_key(mesita_api::jobs::SCHEDULE),
             // A user may stop a kept container whatever its restart policy is.
             may_end: app.label(KEPT_CONTAINER).is_some()
@@ -283,6 +303,11 @@ impl Instance {
         self.state == "TASK_RUNNING"
     }
 
+    /// Whether nothing can tell if its container still runs.
+    pub fn is_unobserved(&self) -> bool {
+        self.state == UNKNOWN_STATE
+    }
+
     /// The task state in lower case, without `TASK_`.
     pub fn state_name(&self) -> &str {
         match self.state.as_str() {
@@ -291,6 +316,7 @@ impl Instance {
             "TASK_RUNNING" => "running",
             "TASK_KILLING" => "killing",
             "TASK_UNREACHABLE" => "unreachable",
+            UNKNOWN_STATE => "unknown",
             other => other,
         }
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use mesita_api::docker::{Parameter, PublishedPort};
 use mesita_api::marathon::PortMapping;
-use mesita_api::task_labels::HOST_IP;
+use mesita_api::task_labels::{HOST_IP, LOCAL_PORT};
 use mesita_base::limits;
 
 use super::draft::Draft;
@@ -54,7 +54,10 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
             service_port: 0,
             protocol: if port.protocol == Protocol::Udp { "udp" } else { "tcp" }.to_owned(),
             name: port.name.as_deref().and_then(|name| unique_name(name, &mut names)),
-            labels: label.into_iter().collect(),
+            labels: label
+                .into_iter()
+                .chain(port.is_local.then(|| (LOCAL_PORT.to_owned(), "true".to_owned())))
+                .collect(),
             network_names: Vec::new(),
         });
     }
@@ -85,6 +88,11 @@ pub(super) fn of_all_replicas(draft: &mut Draft<'_>) -> Vec<(Option<IpAddr>, u16
     for port in &draft.service.networking.ports {
         match (port.host_port, port.protocol) {
             (HostPort::Any, _) => {}
+            _ if port.is_local => draft.unsupported(
+                draft.entry("ports", &port.position),
+                "`mode: host`",
+                "all nodes lead the ports of replicas with templates to the same replica",
+            ),
             (HostPort::Fixed(number), Protocol::Tcp) => {
                 ports.push((port.host_ip, number, port.container_port))
             }

@@ -128,7 +128,7 @@ pub(super) fn migration_steps(
 ) -> Vec<MigrationStep> {
     let (from, mut to) = agents_of_route(view, route);
     let hand_over = hand_over_step(route, &from, &to);
-    to.retain(|agent| agent.takes_tasks());
+    to.retain(|agent| agent.is_ready());
     let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
     let mut steps = Vec::new();
     let mut loads = machine_loads(view);

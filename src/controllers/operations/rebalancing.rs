@@ -195,7 +195,7 @@ impl Rebalancer {
         let mut apps = self.movable_apps(view, &mut loads);
         let mut moves = Vec::new();
         while moves.len() < most {
-            let mut targets: Vec<&KnownAgent> = view.nodes().active().collect();
+            let mut targets: Vec<&KnownAgent> = view.nodes().ready().collect();
             targets.sort_by_key(|agent| loads.get(agent.id()).map(|load| load.rank()));
             targets.truncate(MAX_TARGETS);
             // The spread of a service matters for its availability, so it comes first.

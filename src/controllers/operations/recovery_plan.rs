@@ -220,5 +220,5 @@ fn recovery_target(
     let may_take = |agent: &&KnownAgent| {
         surviving_volume.as_ref().is_none_or(|(_, machine)| machine.agent_id == agent.id())
     };
-    place_group_among(view, group, &view.nodes().active().filter(may_take).collect::<Vec<_>>(), loads)
+    place_group_among(view, group, &view.nodes().ready().filter(may_take).collect::<Vec<_>>(), loads)
 }

@@ -93,7 +93,7 @@ fn plan_replica_restores(
         // The registry does not know yet where the other replicas of lost machines go.
         if !is_in_place(&transfer) || group.machine.is_none() {
             let is_free = |agent: &&KnownAgent| !taken_hosts.contains(&agent.info.hostname);
-            let free: Vec<&KnownAgent> = view.nodes().active().filter(is_free).collect();
+            let free: Vec<&KnownAgent> = view.nodes().ready().filter(is_free).collect();
             let has_other_volumes =
                 group.services.iter().any(|id| other_volumes(view, id, &group.volumes).count() > 0);
             // Without a free machine that fits, replicas share one.

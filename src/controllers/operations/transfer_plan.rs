@@ -382,7 +382,7 @@ pub(super) fn replacement_target(
     } else if let Some((_, machine)) = others.find(|(_, machine)| view.is_reachable(&machine.agent_id)) {
         agent_named(view, &machine.agent_id)?
     } else {
-        let agents: Vec<&KnownAgent> = view.nodes().active().collect();
+        let agents: Vec<&KnownAgent> = view.nodes().ready().collect();
         match place_group_among(view, group, &agents, &mut machine_loads(view)) {
             Ok(machine) => agent_named(view, &machine.agent_id)?,
             Err(problem) => return refused(format!("no node can take the data: {problem}")),

@@ -1,8 +1,6 @@
 //! Adds to the plan of a release how the running instances of each service are replaced, and warns if there is no room for that.
 
-use std::collections::BTreeMap;
-
-use mesita_definitions::{AppSpec, replacement};
+use mesita_definitions::{AppSpec, OldInstance, replacement, replacement_of_all};
 use mesita_messages::release_plan::{Order, Replacement};
 
 use super::containers::name_of;
@@ -53,7 +51,6 @@ impl ReleaseDraft<'_> {
         }
     }
 
-    /// If the old instances have several definitions, the one that interrupts the most decides.
     fn replacement_of(&self, new: &AppSpec) -> Option<Replacement> {
         if new.instances() == 0 {
             return None;
@@ -67,12 +64,12 @@ impl ReleaseDraft<'_> {
                 && status.instance.version_ns < config_ns
                 && !is_kept(&status.instance.instance_id)
         });
-        let by_version: BTreeMap<i64, &AppSpec> =
-            old.map(|status| (status.instance.version_ns, status.app.unwrap_or(new))).collect();
-        let plans = by_version
-            .into_values()
-            .map(|old| replacement(old, new, self.view.surroundings(old, new, &self.apps)));
-        let mut plan = plans.max_by(|one, other| one.order.cmp(&other.order))?;
+        let old = old.map(|status| OldInstance {
+            version_ns: status.instance.version_ns,
+            app: status.app,
+            is_stopping: status.killing,
+        });
+        let mut plan = replacement_of_all(old, new, |old| self.view.surroundings(old, new, &self.apps))?;
         // An instance records the number of instances at its launch, which scaling may have changed since.
         let before = self.view.app(new.id())?;
         let as_scaled = replacement(before, new, self.view.surroundings(before, new, &self.apps));

@@ -82,7 +82,12 @@ impl Harness {
                 resources: resources.to_wire(Format::PostRefinement),
                 ..v1::AgentInfo::default()
             });
-            let agent = KnownAgent { info, is_reachable: true, availability: AgentAvailability::Active };
+            let agent = KnownAgent {
+                info,
+                is_reachable: true,
+                availability: AgentAvailability::Active,
+                conditions: Default::default(),
+            };
             harness.cluster.nodes.set(name.to_owned(), Some(agent));
         }
         harness

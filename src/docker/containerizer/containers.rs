@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 
 use super::claims::Claims;
 use super::commands::ContainerCommands;
+use super::engine_monitor::EngineHealth;
 use super::former_addresses::VacatedAddresses;
 use super::group_network::{GroupNetworks, JoinedNetworks};
 use super::hooks::{HookState, PreStop};
@@ -44,7 +45,7 @@ use super::later_services::ServiceContainers;
 use super::logs::{self, Attached, Copier};
 use super::networks::Networks;
 use super::preloads::Preloads;
-use super::probe::{self, ProbeTarget};
+use super::probe::ProbeTarget;
 use super::release_images::NewReleaseTags;
 use super::shared_engine::{ContainerPlace, is_restarting, place_of};
 use super::{archives, secrets, terminal_stream, volumes};
@@ -70,6 +71,8 @@ pub struct DockerConfig {
     pub run_id: Option<String>,
     /// Host paths and privileges that containers may have.
     pub allowed: HostAccess,
+    /// Whether the agent belongs to a node of a cluster that other machines can join, and not to a developer's machine.
+    pub is_node: bool,
     /// Whether the user's other tools also control the containers of projects.
     pub sharing: EngineSharing,
     /// How much of their output is kept.
@@ -91,6 +94,7 @@ pub struct DockerContainerizer {
 pub(super) struct Shared {
     pub(super) config: DockerConfig,
     pub(super) engine: Engine,
+    pub(super) health: EngineHealth,
     pub(super) pulls: Pulls,
     pub(super) preloads: Preloads,
     pub(super) image_calls: ImageCalls,
@@ -132,6 +136,8 @@ pub(super) struct State {
     pub(super) restarting: BTreeSet<ContainerPlace>,
     /// Whether the engine has, or had, containers or networks of this agent.
     pub(super) used: bool,
+    /// Whether the agent is still looking for the containers of its previous run.
+    pub(super) is_recovering: bool,
     /// Containers that are being started, until all receivers are dropped. True: the agent cancelled the launch.
     pub(super) starting: BTreeMap<ContainerId, Arc<watch::Sender<bool>>>,
     /// Background tasks that copy the output of running containers, report their ends, and remove what their groups
@@ -144,7 +150,9 @@ pub(super) struct State {
 #[derive(Clone, Debug)]
 pub(super) struct Running {
     pub(super) spec: Arc<LaunchSpec>,
-    probe_target: ProbeTarget,
+    pub(super) probe_target: ProbeTarget,
+    /// The ID of its first process, if this machine can see that.
+    pub(super) visible_pid: Option<u32>,
     has_terminal: bool,
     /// The signal that asks the container to end, if it is not SIGTERM.
     pub(super) stop_signal: Option<String>,
@@ -176,6 +184,7 @@ impl DockerContainerizer {
             vacated: VacatedAddresses::default(),
             release_tags: tokio::sync::Mutex::default(),
             engine: Engine::default(),
+            health: EngineHealth::default(),
             pulls: Pulls::default(),
             preloads: Preloads::default(),
             image_calls: ImageCalls::default(),
@@ -220,6 +229,7 @@ impl Shared {
         networks.services.extend(self.find_later_services(&spec, found));
         let running = Running {
             spec: Arc::clone(&spec),
+            visible_pid: started.pid.and_then(|pid| probe_target.own(pid)),
             probe_target,
             has_terminal: found.config.as_ref().is_some_and(|config| config.tty == Some(true)),
             stop_signal: stop_signal.filter(|text| !text.is_empty()),
@@ -251,12 +261,7 @@ impl Shared {
         started
     }
 
-    /// What reaches a running container.
-    pub(super) fn probe_target(&self, container_id: &ContainerId) -> Option<ProbeTarget> {
-        self.state().running.get(container_id).map(|running| running.probe_target.clone())
-    }
-
-    fn running(&self, container_id: &ContainerId) -> Option<Running> {
+    pub(super) fn running(&self, container_id: &ContainerId) -> Option<Running> {
         self.state().running.get(container_id).cloned()
     }
 
@@ -317,7 +322,9 @@ impl Shared {
         self.end_cut_off_containers(&spec);
         ended.send_replace(true);
         // All output must be in the sandbox before the agent learns of the end.
-        let is_complete = if !is_whole && self.is_shared_with_user(&spec) {
+        let is_complete = if exit == Exit::Lost && self.health.has_outage() {
+            false
+        } else if !is_whole && self.is_shared_with_user(&spec) {
             output.shutdown().await;
             let rest = copier.until(at);
             rest.finish(Box::pin(rest.run(&self.engine, &name, None, ended.subscribe()))).await
@@ -377,9 +384,16 @@ impl Shared {
         }
         self.state().running.entry(container_id.clone()).and_modify(|running| running.is_signalled = true);
         let options = KillContainerOptionsBuilder::new().signal(name).build();
-        let client = self.engine.client().await?;
-        // The container may have ended in the meantime.
-        if_applicable(client.kill_container(&self.engine_name(container_id), Some(options)).await)
+        let through_engine = async {
+            let client = self.engine.client().await?;
+            // The container may have ended in the meantime.
+            if_applicable(client.kill_container(&self.engine_name(container_id), Some(options)).await)
+        };
+        tokio::select! {
+            biased;
+            true = self.signal_during_outage(container_id, name) => Ok(()),
+            sent = Box::pin(through_engine) => sent,
+        }
     }
 
     /// The way into a running container.
@@ -465,29 +479,11 @@ impl Containerizer for DockerContainerizer {
     }
 
     async fn probe(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> ProbeResult {
-        let Some(running) = self.shared.running(&container_id) else {
-            return ProbeResult::Failed("the container does not run".to_owned());
-        };
-        let name = self.shared.engine_name(&container_id);
-        match self.shared.engine.client().await {
-            Ok(client) => probe::run(client, &name, &running.probe_target, &what, timeout).await,
-            Err(problem) => ProbeResult::Failed(problem.to_string()),
-        }
+        self.shared.probe(&container_id, &what, timeout).await
     }
 
     async fn probe_health(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> ProbeResult {
-        let has_engine_check = self.shared.running(&container_id).is_some_and(|running| {
-            let service = running.spec.service.as_ref();
-            running.spec.kept().is_some() && service.is_some_and(|service| service.health_check.is_some())
-        });
-        if has_engine_check
-            && matches!(what, Probe::Command(_))
-            && let Ok(client) = self.shared.engine.client().await
-            && Box::pin(probe::is_healthy_for_engine(client, &self.shared.engine_name(&container_id))).await
-        {
-            return ProbeResult::Command { code: 0, output: String::new() };
-        }
-        self.probe(container_id, what, timeout).await
+        self.shared.probe_health(&container_id, &what, timeout).await
     }
 
     async fn statistics(&self, container_id: ContainerId) -> Option<ContainerStatistics> {

@@ -24,29 +24,40 @@ impl Shared {
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         let mut was_absent = false;
         loop {
-            let problem = match self.engine.client().await {
-                Ok(client) => match self.await_exit(client, name, was_absent).await {
-                    Ok(Some((exit, out_of_memory))) => {
-                        return (exit, out_of_memory, self.clock.now().wall);
-                    }
-                    Ok(None) => {
-                        // It has another process now.
-                        process = ProcessWatch::default();
-                        "it runs again".to_owned()
-                    }
-                    Err(error) if is_absent(&error) => return (Exit::Lost, false, self.clock.now().wall),
-                    Err(error) => explain(&error),
-                },
+            let asking = async {
+                Ok::<_, EngineError>(self.await_exit(self.engine.client().await?, name, was_absent).await)
+            };
+            let outcome = tokio::select! {
+                biased;
+                outcome = Box::pin(asking) => outcome,
+                () = self.until_lost(&mut process) => Err(EngineError::Request("the engine does not respond".to_owned())),
+            };
+            let problem = match outcome {
+                Ok(Ok(Some((exit, out_of_memory)))) => return (exit, out_of_memory, self.clock.now().wall),
+                Ok(Ok(None)) => {
+                    // It has another process now.
+                    process = ProcessWatch::default();
+                    "it runs again".to_owned()
+                }
+                Ok(Err(error)) if is_absent(&error) => return (Exit::Lost, false, self.clock.now().wall),
+                Ok(Err(error)) => explain(&error),
                 Err(problem) => problem.to_string(),
             };
+            if !was_absent {
+                self.health.suspect();
+            }
             was_absent = true;
             let now = self.clock.now();
             if process.is_lost(now.mono) {
                 tracing::warn!(%problem, container = %name, "the processes of a container are gone");
                 return (Exit::Lost, false, now.wall);
             }
-            tracing::warn!(%problem, container = %name, "cannot wait for a container; trying again");
-            tokio::time::sleep(backoff.next_delay()).await;
+            // The monitor has logged an outage once for all containers.
+            if !self.health.has_outage() {
+                tracing::warn!(%problem, container = %name, "cannot wait for a container; trying again");
+            }
+            // A loss ends the pause early, and the next round reports it.
+            let _ = tokio::time::timeout(backoff.next_delay(), self.until_lost(&mut process)).await;
         }
     }
 

@@ -1,10 +1,10 @@
-//! What happens while the Docker engine does not answer, because it restarts or has stopped.
+//! What happens while the Docker engine is down or unresponsive.
 //!
-//! - A launch waits a little, and then fails with [`LaunchFailure::Engine`]. The service framework may choose another
-//!   machine, and does not blame the task ([`Shared::launch_when_engine_runs`]).
-//! - A running container keeps its state until the engine is back and says how it ended. Some engines restart without
-//!   ending their containers. But if the processes of a container are gone and the engine stays away, the container
-//!   counts as lost, so that its service can run elsewhere ([`ProcessWatch`]).
+//! - A launch fails with [`LaunchFailure::Engine`]. The service framework may choose another machine, and does not blame
+//!   the task ([`Shared::launch_when_engine_runs`]).
+//! - A running container keeps its state, because some engines restart without ending their containers. The agent watches and
+//!   signals its process directly. If that is gone, the container counts as lost, so that its service can run elsewhere
+//!   ([`ProcessWatch`]).
 //! - A container that the engine ended when it stopped counts as lost, too, whatever its exit status was. Otherwise, a
 //!   service whose restart policy forbids restarts would stay down after each start of the machine
 //!   ([`Shared::end_after_absence`]).
@@ -20,20 +20,29 @@ use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec, Started};
 use mesita_base::backoff::Backoff;
 use mesita_base::id::ContainerId;
 use mesita_base::time::{Clock as _, Mono};
+use mesita_os::processes;
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use super::containers::{RETRY_DELAYS, Shared};
 use super::ends::end_of;
 use super::probe::ProbeTarget;
+use super::shared_engine::signal_number;
 use crate::engine::{EngineError, PastEvent, is_podman, past_events, time_parameter};
 
 /// How long a launch waits for an engine that has run before. Most engines restart within this time.
 const LAUNCH_PATIENCE: Duration = Duration::from_secs(10);
-/// How long an agent that starts waits for the engine that has its containers. After a start of the machine, the engine
-/// may need longer than the agent.
-pub(super) const RECOVERY_PATIENCE: Duration = Duration::from_secs(60);
-/// How long the processes of a container may be gone while the engine cannot say how they ended. Longer than an engine
-/// needs for an upgrade: until then, services can start again where their data and images are.
+/// How long an agent on a developer's machine waits at its start for the engine that has its containers. A node waits without
+/// a limit, because its master is needed meanwhile.
+const RECOVERY_PATIENCE: Duration = Duration::from_secs(60);
+/// How long the process of a container may be gone while the engine cannot say how it ended, if no other node could replace the
+/// container, or if a user waits for its exit status. This is longer than an upgrade of the engine takes.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for the services of a node.
+const NODE_LOSS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two looks at a process during an outage.
+const PROCESS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of events that Docker remembers. It forgets all of them when it stops.
 const REMEMBERED_EVENTS: usize = 256;
 
@@ -43,9 +52,17 @@ impl Shared {
         self: Arc<Self>,
         spec: LaunchSpec,
     ) -> Result<Started, LaunchFailure> {
+        let known = self.health.conditions().present.into_iter();
+        let mut obstacles =
+            known.filter(|(condition, _)| self.config.is_node || !condition.is_engine_outage());
+        if let Some((condition, details)) = obstacles.next() {
+            let (what, remedy) = (condition.describe("this node"), condition.remedy());
+            return Err(LaunchFailure::Engine(format!("{what} ({details}); {remedy}")));
+        }
         // A machine on which no engine ever answered probably has none.
         let patience = if self.engine.has_answered() { LAUNCH_PATIENCE } else { Duration::ZERO };
         self.await_engine(patience).await.map_err(|error| LaunchFailure::Engine(error.to_string()))?;
+        self.monitor_engine();
         let outcome = Box::pin(Arc::clone(&self).launch(spec)).await;
         if outcome.is_ok() || self.engine.check().await.is_ok() {
             return outcome;
@@ -53,11 +70,24 @@ impl Shared {
         outcome.map_err(|failure| LaunchFailure::Engine(failure.to_string()))
     }
 
+    /// Waits for the engine that has the containers of the agent's previous run.
+    ///
+    /// # Errors
+    /// It does not respond in time; the text says what to do.
+    pub(super) async fn await_engine_for_recovery(&self) -> Result<(), EngineError> {
+        loop {
+            match self.await_engine(RECOVERY_PATIENCE).await {
+                Err(_) if self.config.is_node => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// Waits until the engine answers.
     ///
     /// # Errors
     /// It does not answer in time; the text says what to do.
-    pub(super) async fn await_engine(&self, patience: Duration) -> Result<(), EngineError> {
+    async fn await_engine(&self, patience: Duration) -> Result<(), EngineError> {
         let deadline = self.clock.now().mono.after(patience);
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         while let Err(problem) = self.engine.check().await {
@@ -129,10 +159,55 @@ impl Shared {
 
     /// Watches the first process of a running container.
     pub(super) fn watch_process(&self, container_id: &ContainerId) -> ProcessWatch {
-        let target = self.probe_target(container_id);
-        let pid = target.as_ref().and_then(|target| target.own(target.pid?));
-        ProcessWatch { process: target.zip(pid), gone_since: None }
+        let Some(running) = self.running(container_id) else { return ProcessWatch::default() };
+        let is_one_off = running.spec.kept().is_some_and(|kept| kept.one_off.is_some());
+        ProcessWatch {
+            process: running.visible_pid.map(|pid| (running.probe_target, pid)),
+            timeout: if self.config.is_node && !is_one_off { NODE_LOSS_TIMEOUT } else { LOSS_TIMEOUT },
+            gone_since: None,
+        }
     }
+
+    /// Returns when the container counts as lost during an outage. A frozen engine breaks no connection that would show it.
+    pub(super) async fn until_lost(&self, process: &mut ProcessWatch) {
+        loop {
+            self.health.until_outage().await;
+            if process.is_lost(self.clock.now().mono) {
+                return;
+            }
+            tokio::time::sleep(PROCESS_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Waits for an outage, and then sends a signal to the first process of a container. Returns false if this machine cannot see
+    /// that process or may not signal it.
+    pub(super) async fn signal_during_outage(&self, container_id: &ContainerId, name: &str) -> bool {
+        self.health.until_outage().await;
+        let Some(running) = self.running(container_id) else { return true };
+        let Some(pid) = running.visible_pid else { return false };
+        let Some(pid) = living(&running.probe_target, pid) else { return true };
+        let signal = signal_number(name).and_then(|number| Signal::try_from(number).ok());
+        signal.is_some_and(|signal| kill(pid, signal).is_ok())
+    }
+
+    /// Whether a start is in progress, or a process is gone whose end the engine has not reported. If that lasts, the engine may
+    /// hang although it responds to pings.
+    pub(super) fn waits_for_engine(&self) -> bool {
+        let state = self.state();
+        let mut pids = state.running.values().filter_map(|running| i32::try_from(running.visible_pid?).ok());
+        !state.starting.is_empty() || pids.any(|pid| kill(Pid::from_raw(pid), None) == Err(Errno::ESRCH))
+    }
+
+    /// Whether only the engine could tell that some container still runs.
+    pub(super) fn has_invisible_processes(&self) -> bool {
+        self.state().running.values().any(|running| running.visible_pid.is_none())
+    }
+}
+
+/// The first process of a container, unless it has ended or its ID belongs to another process now.
+fn living(target: &ProbeTarget, pid: u32) -> Option<Pid> {
+    let pid = i32::try_from(target.own(pid)?).ok()?;
+    processes::is_alive(pid).then(|| Pid::from_raw(pid))
 }
 
 /// Whether the engine has stopped since a container ended, or ended it by stopping. `events` is all that it remembers.
@@ -147,6 +222,8 @@ fn has_stopped_since(events: &[PastEvent], engine_id: &str) -> bool {
 pub(super) struct ProcessWatch {
     /// The container, and the id of its process. `None` if the process is not visible on this machine.
     process: Option<(ProbeTarget, u32)>,
+    /// How long the process may be gone.
+    timeout: Duration,
     gone_since: Option<Mono>,
 }
 
@@ -155,18 +232,18 @@ impl ProcessWatch {
     /// engine does not say how the container ended.
     pub(super) fn is_lost(&mut self, now: Mono) -> bool {
         let Some((target, pid)) = &self.process else { return false };
-        let is_gone = target.own(*pid).is_none();
-        note_absence(&mut self.gone_since, is_gone, now)
+        let is_gone = living(target, *pid).is_none();
+        self.note_absence(is_gone, now)
     }
-}
 
-/// Updates the time since when a process is gone. Returns whether that is too long ago.
-fn note_absence(gone_since: &mut Option<Mono>, is_gone: bool, now: Mono) -> bool {
-    if !is_gone {
-        *gone_since = None;
-        return false;
+    /// Updates the time since when the process is gone. Returns whether that is too long ago.
+    fn note_absence(&mut self, is_gone: bool, now: Mono) -> bool {
+        if !is_gone {
+            self.gone_since = None;
+            return false;
+        }
+        now.since(*self.gone_since.get_or_insert(now)) >= self.timeout
     }
-    now.since(*gone_since.get_or_insert(now)) >= LOSS_TIMEOUT
 }
 
 #[cfg(test)]
@@ -186,12 +263,12 @@ mod tests {
     #[test]
     fn a_container_is_lost_only_if_its_process_stays_away() {
         let at = |seconds: u64| Mono::from_start(Duration::from_secs(seconds));
-        let mut gone_since = None;
-        assert!(!note_absence(&mut gone_since, true, at(100)));
-        assert!(!note_absence(&mut gone_since, true, at(219)), "the engine may come back");
-        assert!(!note_absence(&mut gone_since, false, at(220)), "the process runs");
-        assert!(!note_absence(&mut gone_since, true, at(221)), "the time begins anew");
-        assert!(note_absence(&mut gone_since, true, at(341)));
+        let mut watch = ProcessWatch { timeout: LOSS_TIMEOUT, ..ProcessWatch::default() };
+        assert!(!watch.note_absence(true, at(100)));
+        assert!(!watch.note_absence(true, at(219)), "the engine may come back");
+        assert!(!watch.note_absence(false, at(220)), "the process runs");
+        assert!(!watch.note_absence(true, at(221)), "the time begins anew");
+        assert!(watch.note_absence(true, at(341)));
     }
 
     #[test]

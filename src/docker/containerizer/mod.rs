@@ -7,8 +7,8 @@
 //!
 //! Then one loop copies the container's output into the sandbox, and another waits for its end. After a restart of the
 //! agent both loops start again (`recovery`), and copying continues where the files in the sandbox end. The agent
-//! connects to the engine only for its first docker task, so an agent without Docker starts as fast as any other.
-//! `engine_absence` describes what happens while the engine restarts.
+//! does not wait for the engine before its first docker task, so an agent without Docker starts as fast as any other.
+//! `engine_monitor` reports the conditions of the engine, and `engine_absence` describes what happens during an outage.
 //!
 //! The container of a project's service has Docker Compose's name and labels instead, and outlives its task
 //! (`kept_start`), until the cluster has it removed (`prune`). Lifecycle hooks run around its program (`hooks`).
@@ -25,12 +25,14 @@
 mod addresses;
 mod archives;
 mod binds;
+mod checks;
 mod claims;
 mod commands;
 mod container_plan;
 mod containers;
 mod ends;
 mod engine_absence;
+mod engine_monitor;
 mod engine_networks;
 mod former_addresses;
 mod group_network;

@@ -393,6 +393,7 @@ mod tests {
             log_checkpoint_dir: "/nonexistent".into(),
             run_id: None,
             allowed,
+            is_node: false,
             sharing: Default::default(),
             rotation: Rotation { max_bytes: 1, older_files: 1 },
             services: None,

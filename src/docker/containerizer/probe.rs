@@ -55,6 +55,11 @@ impl ProbeTarget {
         processes::is_in_cgroup(pid, &self.engine_id).then_some(pid)
     }
 
+    /// Whether a probe goes through the engine.
+    pub(super) fn needs_engine_for(&self, probe: &Probe) -> bool {
+        matches!(probe, Probe::Command(_)) || matches!(self.entrance(), PortAccess::Command)
+    }
+
     /// Chooses the way to its ports.
     fn entrance(&self) -> PortAccess {
         // A rootless engine may have no cgroups. But every engine mounts files from a folder with the container's id.
@@ -242,13 +247,26 @@ pub(super) async fn run(
     };
     let id = match client.create_exec(name, options).await {
         Ok(made) => made.id,
-        Err(error) => return ProbeResult::Failed(explain(&error)),
+        Err(error) => return failed(&error),
     };
     let result = with_timeout(timeout, finish(client, &id)).await;
-    if matches!(result, ProbeResult::Failed(_)) {
-        end(client, target, &id).await;
+    if matches!(result, ProbeResult::Failed(_) | ProbeResult::NotRun) {
+        let mut ending = std::pin::pin!(end(client, target, &id));
+        if tokio::time::timeout(LOOKUP_TIMEOUT, &mut ending).await.is_err() {
+            // The engine hangs, which is probably why the check has timed out.
+            ending.await;
+            return ProbeResult::NotRun;
+        }
     }
     result
+}
+
+/// A refusal, as for a paused container, fails a check. A broken connection to the engine does not.
+fn failed(error: &bollard::errors::Error) -> ProbeResult {
+    match error {
+        bollard::errors::Error::DockerResponseServerError { .. } => ProbeResult::Failed(explain(error)),
+        _ => ProbeResult::NotRun,
+    }
 }
 
 /// The argument list of a check's command. Without a shell, it is the value with all arguments (Mesos docker
@@ -275,7 +293,7 @@ async fn finish(client: &bollard::Docker, id: &str) -> ProbeResult {
             }
         }
         Ok(StartExecResults::Detached) => {}
-        Err(error) => return ProbeResult::Failed(explain(&error)),
+        Err(error) => return failed(&error),
     }
     match client.inspect_exec(id).await {
         Ok(found) => match found.exit_code.and_then(|code| i32::try_from(code).ok()) {
@@ -286,7 +304,7 @@ async fn finish(client: &bollard::Docker, id: &str) -> ProbeResult {
             }
             None => ProbeResult::Failed("the command closed its output and still runs".to_owned()),
         },
-        Err(error) => ProbeResult::Failed(explain(&error)),
+        Err(error) => failed(&error),
     }
 }
 

@@ -14,7 +14,6 @@ use tokio::sync::watch;
 
 use super::container_plan::name_of;
 use super::containers::{RETRY_DELAYS, Shared, TaskContext};
-use super::engine_absence::RECOVERY_PATIENCE;
 use super::group_network::{JoinedNetworks, is_holder};
 use super::logs::{self, Copier};
 use super::state_error::StateError;
@@ -33,6 +32,23 @@ impl Shared {
         agent_id: Option<AgentId>,
         known: Vec<LaunchSpec>,
     ) -> Result<Vec<Survivor>, StateError> {
+        self.state().is_recovering = true;
+        if self.config.is_node {
+            self.monitor_engine();
+        }
+        let survivors = Box::pin(Arc::clone(&self).find_survivors(agent_id, known)).await;
+        self.state().is_recovering = false;
+        if self.state().used {
+            self.monitor_engine();
+        }
+        survivors
+    }
+
+    async fn find_survivors(
+        self: Arc<Self>,
+        agent_id: Option<AgentId>,
+        known: Vec<LaunchSpec>,
+    ) -> Result<Vec<Survivor>, StateError> {
         let Some(agent_id) = agent_id else { return Ok(Vec::new()) };
         self.state().agent_id = Some(agent_id.clone());
         let listed = match self.list(&agent_id).await {
@@ -43,7 +59,7 @@ impl Shared {
                 return Ok(Vec::new());
             }
             Err(_) => {
-                self.await_engine(RECOVERY_PATIENCE).await?;
+                self.await_engine_for_recovery().await?;
                 self.list(&agent_id).await?
             }
         };
@@ -51,17 +67,8 @@ impl Shared {
         self.networks.recover(client).await?;
         self.state().used = !listed.is_empty() || !self.networks.is_empty();
         known.iter().for_each(|spec| self.load_run(spec));
-        let is_kept =
-            |found: &ContainerSummary| found.labels.iter().any(|own| own.contains_key(labels::KEPT));
         let (kept, listed): (Vec<_>, Vec<_>) = listed.into_iter().partition(is_kept);
-        let running =
-            kept.into_iter().filter(|found| found.state == Some(ContainerSummaryStateEnum::RUNNING));
-        // On a shared engine, such a container gets a task.
-        let is_stray = |id: &String| !self.is_held(id) && self.config.sharing == EngineSharing::Exclusive;
-        for id in running.filter_map(|found| found.id).filter(is_stray) {
-            tracing::warn!(container = %id, "stopping a container that no task owns");
-            self.halt(&id).await;
-        }
+        self.halt_strays(kept).await;
         let listed = names_of(listed);
         for orphan in &listed {
             let is_known = known.iter().any(|spec| &name_of(spec.container_id.as_str()) == orphan);
@@ -86,6 +93,33 @@ impl Shared {
         self.release_unused_claims().await?;
         self.forget_power_loss().map_err(|error| StateError::PowerLossMarker { error })?;
         Ok(survivors)
+    }
+
+    /// Stops those of the kept containers that run without a task. On a shared engine, such a container gets a task instead.
+    async fn halt_strays(&self, kept: Vec<ContainerSummary>) {
+        let running =
+            kept.into_iter().filter(|found| found.state == Some(ContainerSummaryStateEnum::RUNNING));
+        let is_stray = |id: &String| !self.is_held(id) && self.config.sharing == EngineSharing::Exclusive;
+        for id in running.filter_map(|found| found.id).filter(is_stray) {
+            tracing::warn!(container = %id, "stopping a container that no task owns");
+            self.halt(&id).await;
+        }
+    }
+
+    /// Whether the agent knows the task of each of its running containers.
+    pub(super) fn may_sweep(&self) -> bool {
+        let state = self.state();
+        !state.is_recovering && state.starting.is_empty()
+    }
+
+    /// Stops the containers that the engine has started after the agent gave up on them.
+    pub(super) async fn sweep(&self) -> Result<(), EngineError> {
+        let Some(agent_id) = self.agent_with_containers() else { return Ok(()) };
+        let listed = self.list(&agent_id).await?;
+        if self.may_sweep() {
+            self.halt_strays(listed.into_iter().filter(is_kept).collect()).await;
+        }
+        Ok(())
     }
 
     /// Finds out what became of a container while the agent did not run.
@@ -185,6 +219,10 @@ impl Shared {
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
+}
+
+fn is_kept(found: &ContainerSummary) -> bool {
+    found.labels.iter().any(|own| own.contains_key(labels::KEPT))
 }
 
 fn names_of(containers: Vec<ContainerSummary>) -> Vec<String> {

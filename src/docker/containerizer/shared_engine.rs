@@ -92,7 +92,7 @@ impl RunEvents {
 }
 
 /// The number of a signal that is written as `TERM`, `SIGTERM` or `15`.
-fn signal_number(text: &str) -> Option<i32> {
+pub(super) fn signal_number(text: &str) -> Option<i32> {
     let name = format!("SIG{}", text.to_uppercase().trim_start_matches("SIG"));
     text.parse().ok().or_else(|| name.parse::<Signal>().ok().map(|signal| signal as i32))
 }

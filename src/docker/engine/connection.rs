@@ -40,6 +40,11 @@ impl Engine {
         Ok(self.client().await?.version().await?.arch.unwrap_or_default())
     }
 
+    /// The client, if the engine has ever answered.
+    pub(super) fn connected_client(&self) -> Option<&bollard::Docker> {
+        self.client.get()
+    }
+
     /// Whether the engine has ever answered.
     #[must_use]
     pub fn has_answered(&self) -> bool {

@@ -2,19 +2,16 @@
 
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::Uri;
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::rt::TokioIo;
-use mesita_base::future::BoxFuture;
 use mesita_base::request_first::RequestFirst;
 use mesita_base::text::root_cause;
-use mesita_crypto::http_connection::HttpConnection;
 use mesita_crypto::tls_client::{self, ServerStream};
 use tokio::net::UnixStream;
-use tower_service::Service;
+use tower_service::Service as _;
 
 use super::endpoint::Route;
 use super::ssh::SshStream;
@@ -30,11 +27,6 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct Dialer(pub(super) Arc<Route>);
 
 impl Dialer {
-    /// Opens a connection that belongs to no pool.
-    pub(super) async fn open(&self) -> io::Result<HttpConnection> {
-        HttpConnection::open(self.dial().await?).await.map_err(|error| cause(&error))
-    }
-
     /// Opens a connection. The files for TLS are read each time, so a process outlives its certificates.
     pub(super) async fn dial(&self) -> io::Result<Box<dyn ServerStream>> {
         match &*self.0 {
@@ -55,21 +47,6 @@ impl Dialer {
                 Ok(Box::new(TokioIo::new(stream)))
             }
         }
-    }
-}
-
-impl Service<Uri> for Dialer {
-    type Response = TokioIo<Box<dyn ServerStream>>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let dialer = self.clone();
-        Box::pin(async move { dialer.dial().await.map(TokioIo::new) })
     }
 }
 

@@ -6,7 +6,7 @@
 //! 2. [`Engine::client`] asks the engine for its versions, and `version::Agreement::new` chooses one.
 //! 3. `transport::Transport` puts that version into the path of the request, and `dial::Dialer` opens a connection:
 //!    through a socket, over TCP, or through `ssh`. [`RawConnection`] takes the same way for the few requests that the
-//!    client library does not support.
+//!    client library does not support. `deadlines` limits how long any of them waits.
 //! 4. [`explain`] turns the engine's errors into one line. An [`EngineError`] has that line, and the [`Refusal`] that
 //!    `messages` recognises in it.
 //!
@@ -16,12 +16,17 @@
 mod config;
 mod connection;
 mod credentials;
+mod deadlines;
+#[cfg(test)]
+mod deadlines_tests;
 mod descriptions;
 mod dial;
+mod disk;
 mod endpoint;
 mod error;
 mod events;
 mod existing;
+mod health;
 mod image_report;
 mod inspection;
 mod long_calls;
@@ -50,10 +55,12 @@ pub use connection::{
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use descriptions::ImageDescriptions;
+pub use disk::EngineDisk;
 pub use error::EngineError;
 pub use events::{PastEvent, past_events, time_parameter};
 pub(crate) use existing::{all_containers, if_applicable, if_present};
 pub use existing::{has_network, has_volume};
+pub(crate) use health::Examination;
 pub use image_report::report_of;
 pub use inspection::ReadContainers;
 pub(crate) use long_calls::LongCalls;

@@ -8,17 +8,17 @@ use futures_util::TryStreamExt as _;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::{Request, Response};
-use mesita_crypto::http_connection::{Body, HttpConnection};
+use mesita_crypto::http_connection::Body;
 
 use super::EngineError;
-use super::dial::cause;
+use super::deadlines::LimitedConnection;
 use super::transport::Transport;
 use super::whole_images::chunks;
 
 /// A connection to the engine. When it is dropped, the engine cancels what it does for it. A connection that was
 /// upgraded to another protocol continues.
 pub struct RawConnection {
-    http: HttpConnection,
+    http: LimitedConnection,
     transport: Arc<Transport>,
     /// What precedes each path: the version of the API.
     prefix: String,
@@ -32,7 +32,7 @@ impl RawConnection {
     pub async fn open() -> Result<Self, EngineError> {
         let transport = Transport::of_process()?;
         let prefix = transport.prefix(transport.agreement().await?);
-        let http = Box::pin(transport.dialer.open()).await;
+        let http = transport.open().await;
         Ok(Self { http: http.map_err(|error| transport.absent(&error))?, transport, prefix })
     }
 
@@ -83,7 +83,7 @@ impl RawConnection {
             request = request.header(*name, *value);
         }
         let request = request.body(body).map_err(|error| EngineError::Request(error.to_string()))?;
-        self.http.send(request).await.map_err(|error| silent(&cause(&error)))
+        self.http.send(request).await.map_err(|error| silent(&error))
     }
 }
 

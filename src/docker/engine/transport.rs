@@ -15,15 +15,14 @@ use hyper::{Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use mesita_base::exhaustion::Exhaustion;
-use mesita_crypto::http_connection::{Body, HttpConnection};
+use mesita_crypto::http_connection::Body;
 
 use super::config::folder_of_user;
+use super::deadlines::{BodyLimit, Deadlines, LimitedConnection, Patience, RESPONSE_TIMEOUT, is_hang};
 use super::dial::{Dialer, cause};
 use super::endpoint::{Endpoint, EndpointError, Route};
 use super::version::{Agreement, ApiVersion, OLDEST_TESTED, VersionError, answer_from_ping};
 
-/// How long the engine may take to begin its answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Unused connections to a remote engine that stay open, because a new one takes several round trips.
 const MAX_IDLE_CONNECTIONS: usize = 4;
 /// How long such a connection stays open.
@@ -37,7 +36,7 @@ const REGISTRY_AUTH: &str = "x-registry-auth";
 #[derive(Debug)]
 pub(super) struct Transport {
     pub(super) endpoint: Endpoint,
-    pub(super) dialer: Dialer,
+    pub(super) deadlines: Deadlines,
     /// The value of `DOCKER_API_VERSION`.
     wanted_version: Option<String>,
     /// `None` before the first answer, and when the engine may have been replaced.
@@ -57,6 +56,10 @@ pub(super) enum ConnectError {
     PermissionDenied { place: String, reason: String },
     #[error("no Docker engine answers at {place}: {}. {remedy}", .reason.trim_end_matches('.'))]
     NoAnswer { place: String, reason: String, remedy: &'static str },
+    #[error(
+        "the Docker engine at {place} is not responding: {reason}. Restart it (systemctl restart docker)"
+    )]
+    Unresponsive { place: String, reason: String },
     #[error("cannot connect to Docker, because mesita {0}")]
     Exhausted(Exhaustion),
 }
@@ -77,9 +80,9 @@ impl Transport {
         Ok(Arc::clone(CHOSEN.get_or_init(|| Arc::new(Self::new(endpoint, wanted_version)))))
     }
 
-    fn new(endpoint: Endpoint, wanted_version: Option<String>) -> Self {
-        let dialer = Dialer(Arc::new(endpoint.route.clone()));
-        Self { endpoint, dialer, wanted_version, agreement: Mutex::new(None) }
+    pub(super) fn new(endpoint: Endpoint, wanted_version: Option<String>) -> Self {
+        let deadlines = Deadlines::new(Dialer(Arc::new(endpoint.route.clone())));
+        Self { endpoint, deadlines, wanted_version, agreement: Mutex::new(None) }
     }
 
     /// Asks the engine for its versions, and chooses one.
@@ -87,9 +90,7 @@ impl Transport {
     /// # Errors
     /// No engine answers, or it has no suitable version. The text says what to do.
     pub(super) async fn negotiate(&self) -> Result<Agreement, ConnectError> {
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.ask_version()).await;
-        let answer = answer.unwrap_or_else(|_| Err(io::Error::other("it did not answer in time")));
-        let answer = answer.map_err(|error| self.absent(&error))?;
+        let answer = self.ask_version().await.map_err(|error| self.absent(&error))?;
         let agreement = Agreement::new(&answer, self.wanted_version.as_deref())?;
         if self.known().replace(agreement).is_none() && agreement.newest < OLDEST_TESTED {
             tracing::warn!(api = %agreement.newest, "this Docker engine is older than any that was tested");
@@ -110,14 +111,14 @@ impl Transport {
         // Docker starts two programs to answer `GET /version`, which takes a fifth of the time of `compose exec`. So a local
         // engine is asked that only if the headers of a ping are not enough. For a remote one, a second connection costs more.
         if self.wanted_version.is_none() && matches!(self.endpoint.route, Route::Socket(_)) {
-            let pong = self.get(&mut self.dialer.open().await?, "/_ping").await?;
+            let pong = self.get(&mut self.open().await?, "/_ping").await?;
             let header = |name: &str| pong.headers().get(name)?.to_str().ok();
             let answer = answer_from_ping(header("server"), header("api-version"));
             if let Some(answer) = answer.filter(|_| pong.status().is_success()) {
                 return Ok(answer);
             }
         }
-        let mut connection = self.dialer.open().await?;
+        let mut connection = self.open().await?;
         // Every engine answers this request without a version.
         let response = self.get(&mut connection, &format!("{}/version", self.base_path())).await?;
         let status = response.status();
@@ -133,10 +134,19 @@ impl Transport {
         })
     }
 
+    /// Opens a connection that belongs to no pool.
+    pub(super) async fn open(&self) -> io::Result<LimitedConnection> {
+        Box::pin(LimitedConnection::open(&self.deadlines)).await
+    }
+
     /// Sends a GET request for exactly this path.
-    pub(super) async fn get(&self, http: &mut HttpConnection, path: &str) -> io::Result<Response<Incoming>> {
+    pub(super) async fn get(
+        &self,
+        http: &mut LimitedConnection,
+        path: &str,
+    ) -> io::Result<Response<Incoming>> {
         let request = Request::get(path).header("host", self.host()).body(Body::default());
-        http.send(request.map_err(io::Error::other)?).await.map_err(|error| cause(&error))
+        http.send(request.map_err(io::Error::other)?).await
     }
 
     fn known(&self) -> MutexGuard<'_, Option<Agreement>> {
@@ -149,9 +159,10 @@ impl Transport {
             return ConnectError::Exhausted(exhaustion);
         }
         let is_denied = reason.kind() == io::ErrorKind::PermissionDenied;
-        let place = self.endpoint.describe();
+        let (place, hangs) = (self.endpoint.describe(), is_hang(reason));
         let reason = reason.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         let remedy = match self.endpoint.route {
+            Route::Socket(_) if hangs => return ConnectError::Unresponsive { place, reason },
             Route::Socket(_) if is_denied => {
                 return ConnectError::PermissionDenied { place, reason };
             }
@@ -190,15 +201,21 @@ impl Transport {
             .pool_max_idle_per_host(if is_local { 0 } else { MAX_IDLE_CONNECTIONS })
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_timer(TokioTimer::new())
-            .build(self.dialer.clone());
+            .build(self.deadlines.clone());
         let send = move |request: BollardRequest| {
             let (transport, pool) = (Arc::clone(&self), pool.clone());
             async move {
                 let request = transport.complete(request).await?;
-                Ok::<_, bollard::errors::Error>(transport.observe(pool.request(request).await)?)
+                let patience = Patience::of(request.uri().path());
+                // The library limits the wait for the head, and some callers raise that limit.
+                let answer = transport.deadlines.limit(Patience::Transfer, pool.request(request)).await;
+                let response =
+                    transport.observe(answer.and_then(|answer| answer.map_err(|error| cause(&error))))?;
+                response.extensions().get::<BodyLimit>().into_iter().for_each(|limit| limit.begin(patience));
+                Ok::<_, bollard::errors::Error>(response)
             }
         };
-        let (address, timeout) = (Some("http://docker"), ANSWER_TIMEOUT.as_secs());
+        let (address, timeout) = (Some("http://docker"), RESPONSE_TIMEOUT.as_secs());
         bollard::Docker::connect_with_custom_transport(send, address, timeout, bollard::API_DEFAULT_VERSION)
             .map_err(|error| ConnectError::Client(Box::new(error)))
     }
@@ -214,14 +231,11 @@ impl Transport {
     }
 
     /// Forgets the agreement if the engine has stopped or changed: after an upgrade, it may refuse the old version.
-    fn observe(
-        &self,
-        answer: Result<Response<Incoming>, hyper_util::client::legacy::Error>,
-    ) -> io::Result<Response<Incoming>> {
+    fn observe(&self, answer: io::Result<Response<Incoming>>) -> io::Result<Response<Incoming>> {
         let mut known = self.known();
         let response = answer.map_err(|error| {
             *known = None;
-            io::Error::other(self.absent(&cause(&error)))
+            io::Error::other(self.absent(&error))
         })?;
         let newest =
             response.headers().get("api-version").and_then(|text| ApiVersion::parse(text.to_str().ok()?));

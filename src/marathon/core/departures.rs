@@ -1,5 +1,5 @@
 //! Instances that must leave their agents: an operator drains the node, or it no longer fulfils the `placement` of the
-//! service, or a migration or a rebalancing evicts them.
+//! service, or a migration or a rebalancing evicts them, or an outage of the engine strands them.
 //!
 //! [`Services::note_departures`] marks them. One that can move no longer counts as an instance of its app, so the
 //! framework launches a replacement, and [`Services::replaced_instances`] ends it when that is healthy.
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use mesita_api::replicas::Role;
 use mesita_api::task_labels::ONE_OFF;
+#[cfg(planted)]
+use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_controllers::{AgentAvailability, Health, KnownAgent, replica_wait, replicas_of};
 use mesita_definitions::{AppSpec, writes_to_host, written_host_path};
@@ -113,10 +115,8 @@ impl Services {
         let mut staying: BTreeMap<&str, usize> = BTreeMap::new();
         let mut changes = Vec::new();
         for (instance, status) in self.instances_of(id).filter(|(_, one)| !one.killing && !one.is_over()) {
-            let agent = self
-                .nodes
-                .get(&instance.agent_id)
-                .filter(|_| may_depart || self.evicted_by(instance).is_some());
+            let is_evicted = self.evicted_by(instance).is_some() || self.is_stranded(&app, status);
+            let agent = self.nodes.get(&instance.agent_id).filter(|_| may_depart || is_evicted);
             let departure = agent.and_then(|agent| {
                 let is_drained = matches!(agent.availability, AgentAvailability::MovesServices(_));
                 if !is_drained {
@@ -126,7 +126,11 @@ impl Services {
                     let is_wrong = most.is_some_and(|most| *count > most)
                         || violated_constraint(agent, &app).is_some()
                         || app.is_global && !agent.is_reachable;
-                    if self.evicted_by(instance).is_some() {
+                    #[cfg(planted)]
+                    if is_evicted && planted::has(Bug::MoveStrandedData) {
+                        return Some(Departure::Moves);
+                    }
+                    if is_evicted {
                         return self.departure(&app, instance, true).filter(|how| *how == Departure::Moves);
                     }
                     if !is_wrong || instance.version_ns < config_ns {
@@ -284,6 +288,8 @@ impl Services {
                 format!("{name}, which is being drained")
             } else if let Some(cause) = self.evicted_by(instance) {
                 format!("{name}, from which {cause} moves it")
+            } else if self.app(id).is_some_and(|app| self.is_stranded(app, status)) {
+                format!("{name}, where Docker does not work")
             } else {
                 format!("{name}, which does not fit its placement")
             };

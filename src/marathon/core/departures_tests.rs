@@ -37,7 +37,12 @@ pub(super) fn agent(host: &str, labels: &str) -> KnownAgent {
         resources: Resources::parse(RESOURCES).expect("resources").to_wire(Format::PostRefinement),
         ..Default::default()
     };
-    KnownAgent { info: Arc::new(info), is_reachable: true, availability: AgentAvailability::Active }
+    KnownAgent {
+        info: Arc::new(info),
+        is_reachable: true,
+        availability: AgentAvailability::Active,
+        conditions: Default::default(),
+    }
 }
 
 pub(super) fn database(deploy: &Value) -> Value {

@@ -160,6 +160,7 @@ impl Services {
         let next_image_load = self.request_image_loads(id, now.mono, effects);
         let room_search_end = self.search_room_without_offers(id, now);
         self.kill_surplus(id, now, effects);
+        let stuck_kill_end = self.give_up_stuck_kills(id, now.mono, effects);
         let next_ping = self.next_peer_check(id, now.mono);
         self.probe(id, now, effects);
         let next_readiness_check = self.check_readiness(id, now, effects);
@@ -192,6 +193,7 @@ impl Services {
             .chain(delayed)
             .chain(next_failure_check)
             .chain(in_place_kill)
+            .chain(stuck_kill_end)
             .chain(min_run_end);
         let next =
             next.chain(next_readiness_check).chain(head_start_end).chain(pause_end).chain(room_search_end);
@@ -280,7 +282,8 @@ impl Services {
         let held = held_instances(self, id);
         let stays = stays || self.replica_update_wait(id).is_some();
         let target = self.target_version(id).filter(|target| !target.waits && !stays);
-        let target = target.filter(|target| !self.awaits_images(id, target));
+        let target =
+            target.filter(|target| !self.awaits_images(id, target) && !self.awaits_healthy_node(target));
         let unneeded =
             target.as_ref().map(|target| self.unneeded_instances(id, target, now.mono)).unwrap_or_default();
         let is_old = |instance: &&Arc<Instance>| {

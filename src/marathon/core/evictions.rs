@@ -53,7 +53,7 @@ impl Services {
             && self.nodes.get(agent_id).is_some_and(|agent| agent.is_in(&route.from, &route.to))
             && self
                 .nodes
-                .active()
+                .ready()
                 .any(|agent| agent.is_in(&route.to, &route.from) && !is_refused(&agent.info.hostname))
     }
 }

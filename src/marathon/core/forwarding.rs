@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::agent_names::machine_name;
 use mesita_api::forwarding::{Forwarding, ProxyAbility};
 use mesita_api::service_names::network_names;
-use mesita_api::task_labels::{NETWORKS, NetworkSettings, SERVICE, networks};
+use mesita_api::task_labels::{LOCAL_PORT, NETWORKS, NetworkSettings, SERVICE, networks};
 use mesita_base::id::NodeId;
 use mesita_definitions::routes::RequestedRoutes;
 use mesita_definitions::{AppSpec, Apps, HostPort, Protocols};
@@ -67,7 +67,7 @@ impl Services {
 
     /// What the proxy forwards for a new task of an app.
     pub(super) fn forwarding(&self, app: &AppSpec) -> Forwarding {
-        let forwarded = self.neighbours(app.id()).filter(|other| self.forwards_names(other));
+        let forwarded = self.known_apps.apps.neighbors(app).filter(|other| self.forwards_names(other));
         Forwarding {
             own_names: self.forwards_names(app),
             published_ports: self.shares_ports(app)
@@ -170,7 +170,13 @@ pub(crate) fn has_forwardable_ports(app: &AppSpec) -> bool {
             HostPort::None | HostPort::Any => None,
         })
         .collect();
-    !numbers.is_empty() && numbers.len() == app.fixed_ports().count() && has_only_bridges(app)
+    let mut mappings =
+        app.definition.container.iter().flat_map(|container| container.port_mappings.iter().flatten());
+    let has_local_port = mappings.any(|mapping| mapping.labels.contains_key(LOCAL_PORT));
+    !numbers.is_empty()
+        && numbers.len() == app.fixed_ports().count()
+        && !has_local_port
+        && has_only_bridges(app)
 }
 
 /// Whether an app joins a network, and the project has given none of them another driver.

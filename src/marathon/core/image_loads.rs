@@ -16,6 +16,7 @@ use mesita_definitions::{AppSpec, writes_to_host};
 use mesita_messages::release_image::ReleaseImage;
 
 use super::attempt::Attempt;
+use super::conditions::obstacle;
 use super::deploy::TargetVersion;
 use super::io::Effect;
 use super::nodes::violated_constraint;
@@ -186,7 +187,9 @@ impl Services {
             if matches!(attempt, Some(Attempt::Succeeded(_))) {
                 continue;
             }
-            if !stays_on_node && violated_constraint(agent, &target.app).is_some() {
+            let is_unfit =
+                violated_constraint(agent, &target.app).is_some() || obstacle(agent, &target.app).is_some();
+            if !stays_on_node && is_unfit {
                 continue;
             }
             let load = by_agent.entry(agent.id()).or_insert_with(|| ImageLoad {

@@ -24,6 +24,7 @@ use mesita_definitions::{
 use mesita_messages::release_plan::{Order, StopCause};
 use mesita_state::{Instance, State};
 
+use super::conditions::obstacle;
 use super::deploy::{MIN_TIMER_DELAY, TargetVersion};
 use super::instance_status::InstanceStatus;
 use super::matcher::{self, PortUse, Reject, RejectReason};
@@ -36,6 +37,8 @@ use super::unreachable::is_bound_by_volumes;
 const ROOM_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an instance that writes to its machine waits for room there before it starts on another one.
 const DATA_MACHINE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much longer it waits while that machine has a condition. This covers an upgrade of its engine.
+const FAULTY_MACHINE_EXTENSION: Duration = Duration::from_secs(120);
 
 /// Old instances that must end to make room for a new one.
 #[derive(Clone, Debug)]
@@ -287,7 +290,7 @@ impl Services {
         let others = self.constrained_by(id, target.replace_before_ns);
         let agents = old.replaceable.iter().filter_map(|(instance, _)| self.nodes.get(&instance.agent_id));
         let offers: Vec<v1::Offer> =
-            agents.filter(|agent| agent.takes_tasks()).map(|agent| offer_of(&agent.info)).collect();
+            agents.filter(|agent| agent.is_ready()).map(|agent| offer_of(&agent.info)).collect();
         let ports = PortUse { offered: &self.offered_ports, users: &users, ending: &BTreeSet::new() };
         for offer in &offers {
             old.find_blocking(&target.app, offer, &Resources::new(), &others, ports, &mut self.rng);
@@ -408,8 +411,10 @@ impl Services {
         let state = self.apps.get(app.id()).filter(|_| !app.is_global)?;
         let holds = |data_location: &&DataLocation| {
             let constraints = data_location.app.as_ref().map(|app| &app.constraints);
-            data_location.until > now
-                && self.nodes.get(&data_location.instance.agent_id).is_none_or(KnownAgent::keeps_instances)
+            let agent = self.nodes.get(&data_location.instance.agent_id);
+            let is_faulty = agent.is_some_and(|agent| obstacle(agent, app).is_some());
+            data_location.until.after(if is_faulty { FAULTY_MACHINE_EXTENSION } else { Duration::ZERO }) > now
+                && agent.is_none_or(KnownAgent::keeps_instances)
                 && constraints == Some(&app.constraints)
                 && !data_location.is_given_up(&self.state)
         };

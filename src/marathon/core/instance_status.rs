@@ -68,6 +68,8 @@ pub(super) struct InstanceStatus {
     pub(super) min_run: UpdatePause,
     /// When the framework last sent a KILL.
     pub(super) kill_sent: Option<Mono>,
+    /// Since when its engine keeps the kill from completing.
+    pub(super) stuck_since: Option<Mono>,
     pub(super) checks: Vec<CheckStatus>,
     pub(super) readiness: ReadinessStatus,
     /// Whether it listens at the ports of its routes.

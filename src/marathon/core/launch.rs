@@ -263,7 +263,8 @@ impl Services {
             Ok(number) => (number, None),
             Err(reject) => (1, Some(reject)),
         };
-        let forbidden = old.forbids(offer).or(without_volumes);
+        let forbidden =
+            self.condition_refusal(&app, agent_id).or_else(|| old.forbids(offer)).or(without_volumes);
         let forbidden = forbidden.or_else(|| self.agent_refusal(target, offer, volume_users, missing, now));
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };
         let found = match forbidden {

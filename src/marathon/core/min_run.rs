@@ -8,7 +8,7 @@ use std::time::Duration;
 use mesita_base::time::Mono;
 
 use super::instance_status::InstanceStatus;
-use super::pace::{UpdatePause, is_ready_successor};
+use super::pace::is_ready_successor;
 use super::state::Services;
 
 impl Services {
@@ -23,26 +23,17 @@ impl Services {
         let is_unchecked = target.app.is_service() && target.app.health_checks.is_empty();
         let applies = is_unchecked && self.old_instances(id, target.replace_before_ns).next().is_some();
         let end = now.after(self.min_run);
-        let mut next: Option<Mono> = None;
-        for status in self.apps.get_mut(id)?.statuses_mut() {
-            status.min_run = match status.min_run {
-                UpdatePause::NotBegun if applies && is_ready_successor(status, &target) => {
-                    UpdatePause::Until(end)
-                }
-                UpdatePause::Until(at) if at <= now => UpdatePause::Over,
-                unchanged => unchanged,
-            };
-            if let UpdatePause::Until(at) = status.min_run {
-                next = Some(next.map_or(at, |next| next.min(at)));
-            }
-        }
-        next
+        let ends = self.apps.get_mut(id)?.statuses_mut().filter_map(|status| {
+            status.min_run.advance((applies && is_ready_successor(status, &target)).then_some(end), now);
+            status.min_run.end()
+        });
+        ends.min()
     }
 }
 
 impl InstanceStatus {
     /// Whether this new instance may take the place of an old one.
     pub(super) fn is_proven(&self) -> bool {
-        self.has_passed_readiness() && (self.has_ended() || !matches!(self.min_run, UpdatePause::Until(_)))
+        self.has_passed_readiness() && (self.has_ended() || self.min_run.end().is_none())
     }
 }

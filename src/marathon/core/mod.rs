@@ -16,6 +16,9 @@ mod capacity_tests;
 mod completion;
 #[cfg(test)]
 mod completion_tests;
+mod conditions;
+#[cfg(test)]
+mod conditions_tests;
 #[cfg(test)]
 mod constraints_tests;
 mod containers;

@@ -86,6 +86,7 @@ fn known_agent(entry: &AgentEntry) -> Option<KnownAgent> {
         info: Arc::clone(&entry.info),
         is_reachable,
         availability,
+        conditions: entry.conditions.clone(),
     })
 }
 
@@ -129,7 +130,7 @@ impl Services {
     }
 
     pub(super) fn change_agents(&mut self, changes: Vec<(String, Option<KnownAgent>)>) {
-        let (mut has_changed, mut is_drain_changed) = (false, false);
+        let (mut has_changed, mut is_drain_changed, mut are_conditions_changed) = (false, false, false);
         for (id, agent) in changes {
             if self.nodes.get(&id) == agent.as_ref() {
                 continue;
@@ -140,11 +141,17 @@ impl Services {
             {
                 self.link.note_returned_agent();
             }
+            let is_faulty = |agent: &KnownAgent| !agent.conditions.is_empty();
+            are_conditions_changed |= self.nodes.get(&id).into_iter().chain(&agent).any(is_faulty);
             self.operations.note_agent(&id, self.nodes.get(&id), agent.as_ref());
             is_drain_changed |= self.drains.note_agent(&id, agent.as_ref());
             self.nodes.set(id, agent);
         }
-        if is_drain_changed {
+        if are_conditions_changed {
+            // The framework has declined the offers of such an agent.
+            self.demand.on_relaxed_requirements();
+        }
+        if is_drain_changed || are_conditions_changed {
             self.mark_all_dirty();
         }
         if has_changed {

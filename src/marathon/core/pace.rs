@@ -23,6 +23,27 @@ pub(super) enum UpdatePause {
     Over,
 }
 
+impl UpdatePause {
+    /// Begins the pause if `end` is given, or ends it when its time has come. Returns whether it has just ended.
+    pub(super) fn advance(&mut self, end: Option<Mono>, now: Mono) -> bool {
+        let has_ended = self.end().is_some_and(|at| at <= now);
+        match (*self, end) {
+            (Self::NotBegun, Some(end)) => *self = Self::Until(end),
+            _ if has_ended => *self = Self::Over,
+            _ => {}
+        }
+        has_ended
+    }
+
+    /// When the pause ends, if it is in progress.
+    pub(super) fn end(self) -> Option<Mono> {
+        match self {
+            Self::Until(at) => Some(at),
+            Self::NotBegun | Self::Over => None,
+        }
+    }
+}
+
 impl Services {
     /// The number of new instances that still occupy their slots, because the update's `delay` has not passed.
     pub(super) fn pausing_instances(&self, target: &TargetVersion) -> usize {
@@ -52,21 +73,14 @@ impl Services {
             self.old_instances(id, target.replace_before_ns).next()?;
         }
         let end = now.after(Duration::from_millis(delay_ms).min(MAX_PAUSE));
-        let mut next = None;
-        for status in self.apps.get_mut(id)?.statuses_mut() {
-            status.update_pause = match status.update_pause {
-                UpdatePause::NotBegun if is_ready_successor(status, &target) => UpdatePause::Until(end),
-                UpdatePause::Until(at) if at <= now => {
-                    self.dirty_apps.extend(waiting.drain(..));
-                    UpdatePause::Over
-                }
-                pause => pause,
-            };
-            if let UpdatePause::Until(at) = status.update_pause {
-                next = Some(next.map_or(at, |next: Mono| next.min(at)));
+        let app = self.apps.get_mut(id)?;
+        let ends = app.statuses_mut().filter_map(|status| {
+            if status.update_pause.advance(is_ready_successor(status, &target).then_some(end), now) {
+                self.dirty_apps.extend(waiting.drain(..));
             }
-        }
-        next
+            status.update_pause.end()
+        });
+        ends.min()
     }
 
     /// Says that an upgrade pauses.

@@ -14,6 +14,8 @@ use super::state::Services;
 
 /// Time after which an app's ends are forgotten if no further task ends.
 const REMEMBERED_PERIOD: Duration = Duration::from_secs(3_600);
+/// For this long, the end of a task explains a missing instance even without a launch delay.
+const FRESH_PERIOD: Duration = Duration::from_secs(20);
 
 /// The recent ends of an app's tasks.
 #[derive(Clone, Debug)]
@@ -110,6 +112,12 @@ impl Services {
             Some(ends) if ends.last.state == TaskState::TaskFinished => "its last task ended",
             _ => "earlier launches failed",
         }
+    }
+
+    /// Whether the ends of an app's tasks are why it lacks instances now, and not just its history.
+    pub(super) fn is_failing(&self, app_id: &str, now: Mono) -> bool {
+        let is_fresh = |ends: &RecentEnds| ends.forgotten_at.since(now) + FRESH_PERIOD > REMEMBERED_PERIOD;
+        self.delayed_until(app_id, now).is_some() || self.recent_ends(app_id, now).is_some_and(is_fresh)
     }
 
     /// Describes how the tasks of an app ended.

@@ -1,9 +1,7 @@
 //! Applies [`mesita_definitions::replacement`] to the running instances of an app, and explains what its update is waiting for.
 
-use std::collections::BTreeMap;
-
 use mesita_controllers::room_wait;
-use mesita_definitions::{AppSpec, Apps, Surroundings, replacement};
+use mesita_definitions::{AppSpec, Apps, OldInstance, Surroundings, replacement_of_all};
 use mesita_messages::release_plan::{Order, Replacement};
 
 use super::deploy::TargetVersion;
@@ -19,20 +17,16 @@ impl Services {
         }
     }
 
-    /// How the old instances of an app are replaced. If they have several definitions, the one that interrupts the most decides.
-    /// `None` if there are no old instances.
+    /// How the old instances of an app are replaced. `None` if there are no old instances.
     pub(super) fn replacement(&self, target: &TargetVersion) -> Option<Replacement> {
-        let old = || self.old_instances(target.app.id(), target.replace_before_ns);
-        // An instance that is already stopping must not make the others stop earlier.
-        let are_all_stopping = old().all(|(_, status)| status.killing);
-        let old = old().filter(|(_, status)| are_all_stopping || !status.killing);
-        // If a definition is unreadable, assume that it uses the same data as the new one.
-        let by_version: BTreeMap<i64, &AppSpec> = old
-            .map(|(instance, status)| (instance.version_ns, &**status.app.as_ref().unwrap_or(&target.app)))
-            .collect();
-        let plan =
-            |old| replacement(old, &target.app, self.surroundings(old, &target.app, &self.known_apps.apps));
-        by_version.into_values().map(plan).max_by(|one, other| one.order.cmp(&other.order))
+        let old = self.old_instances(target.app.id(), target.replace_before_ns).map(|(instance, status)| {
+            OldInstance {
+                version_ns: instance.version_ns,
+                app: status.app.as_deref(),
+                is_stopping: status.killing,
+            }
+        });
+        replacement_of_all(old, &target.app, |old| self.surroundings(old, &target.app, &self.known_apps.apps))
     }
 
     /// Whether an update may stop an old instance before its replacement is running.

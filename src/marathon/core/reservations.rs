@@ -175,6 +175,9 @@ impl Services {
             );
             RejectReason::MissingReservation.because(details)
         };
+        if let Some(reject) = self.condition_refusal(&target.app, &reservation.agent_id) {
+            return Err(reject);
+        }
         let persistent =
             reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.as_str());
         if let Some(problem) =

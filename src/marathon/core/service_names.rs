@@ -9,7 +9,7 @@ use mesita_api::service_names::{names_of_others, network_names};
 use mesita_api::task_labels::{PROJECT, SERVICE, SERVICE_NAMES, ServiceNames};
 use mesita_api::v1;
 use mesita_base::id::NodeId;
-use mesita_definitions::{AppSpec, ids};
+use mesita_definitions::AppSpec;
 use mesita_state::Instance;
 use serde_json::json;
 
@@ -49,21 +49,9 @@ impl Services {
 
     fn service_names(&self, app_id: &str) -> ServiceNames {
         match self.app(app_id).filter(|own| own.definition.labels.contains_key(PROJECT)) {
-            Some(own) => names_of(own, self.neighbours(app_id)),
+            Some(own) => names_of(own, self.known_apps.apps.neighbors(own)),
             None => ServiceNames::new(),
         }
-    }
-
-    /// The other apps of an app's project. An app without a project has none.
-    pub(super) fn neighbours<'a>(&'a self, app_id: &'a str) -> impl Iterator<Item = &'a AppSpec> {
-        let project = self.app(app_id).and_then(|own| own.definition.labels.get(PROJECT));
-        // All apps of a project are in the same group.
-        let group = ids::parent(app_id).unwrap_or_default().trim_end_matches('/');
-        let beginning = format!("{group}/");
-        let ids = self.apps.range(beginning.clone()..).map(|(id, _)| id);
-        let ids = ids.take_while(move |id| project.is_some() && id.starts_with(&beginning));
-        let others = ids.filter(move |id| *id != app_id).filter_map(|id| self.app(id));
-        others.filter(move |other| other.definition.labels.get(PROJECT) == project)
     }
 }
 

@@ -267,11 +267,27 @@ impl Services {
         reasons.extend(copy_reasons(self, id, CopyProblems::All));
         reasons.extend(self.volume_reasons(id));
         reasons.extend(self.reservation_reasons(id));
+        reasons.extend(self.condition_reasons(id));
         if self.ended(id).next().is_none() {
-            reasons.extend(self.end_reasons(id, now));
+            // Alerts quote the last reason, so an earlier failure goes first.
+            let position = if self.is_failing(id, now) { reasons.len() } else { 0 };
+            reasons.splice(position..position, self.end_reasons(id, now));
         }
         reasons.extend(self.readiness_reasons(id));
         reasons.extend(self.route_check_reason(id));
+        reasons.extend(self.health_reasons(id));
+        if reasons.is_empty() {
+            reasons.extend(self.start_reasons(id));
+        }
+        if reasons.is_empty() && self.has_open_proposal() && self.lacks_instances(id) {
+            reasons.push("it waits until the masters have recorded its next step".to_owned());
+        }
+        reasons
+    }
+
+    /// Why instances of an app are not healthy.
+    fn health_reasons(&self, id: &str) -> Vec<String> {
+        let mut reasons = Vec::new();
         for (instance, status) in self.of_app(id) {
             for check in &status.checks {
                 let Some(cause) = &check.cause else { continue };
@@ -289,12 +305,6 @@ impl Services {
                     instance.task_id
                 ));
             }
-        }
-        if reasons.is_empty() {
-            reasons.extend(self.start_reasons(id));
-        }
-        if reasons.is_empty() && self.has_open_proposal() && self.lacks_instances(id) {
-            reasons.push("it waits until the masters have recorded its next step".to_owned());
         }
         reasons
     }

@@ -6,6 +6,7 @@ use mesita_api::ApiError;
 use mesita_api::agent_protocol::from_agent;
 use mesita_base::id::AgentId;
 use mesita_base::time::Now;
+use mesita_messages::node_conditions::ConditionReport;
 
 use super::agents::Agent;
 use super::io::{Effect, LinkId};
@@ -34,8 +35,14 @@ impl Master {
             from_agent::Message::ExitedExecutor(exited) => self.executor_exited(link, exited, now, effects),
             from_agent::Message::ExecutorMessage(message) => self.executor_message(link, message, effects),
             from_agent::Message::OperationUpdate(update) => self.operation_update(link, update, now, effects),
-            // Pongs need no more than `note_message` above, and the run loop handles answers to API calls.
-            from_agent::Message::Pong(_) | from_agent::Message::AgentAnswer(_) => {}
+            // The run loop handles the answers to API calls.
+            from_agent::Message::AgentAnswer(answer) => {
+                if let Some(report) = ConditionReport::of(&answer) {
+                    self.on_condition_report(link, report);
+                }
+            }
+            // `note_message` above has handled it.
+            from_agent::Message::Pong(_) => {}
         }
     }
 

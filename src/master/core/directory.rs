@@ -16,7 +16,9 @@ use mesita_api::ingress::TaskIngress;
 use mesita_api::replicas::{REPLICA, Replica, Role};
 use mesita_api::resources::Resources;
 use mesita_api::service_names::{NetworkNames, network_names};
-use mesita_api::task_labels::{HOST_IP, NETWORKS, ONE_OFF, PROJECT, SERVICE, host_address, networks};
+use mesita_api::task_labels::{
+    HOST_IP, LOCAL_PORT, NETWORKS, ONE_OFF, PROJECT, SERVICE, host_address, networks,
+};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::id::{AgentId, FrameworkId, NodeId, TaskId};
 use mesita_registry::core::{AgentEntry, Standing, State as Registry};
@@ -377,6 +379,7 @@ fn ports(task: &v1::Task, resources: &Resources, uses_host_network: bool) -> Vec
             // Agents offer the other ports to all frameworks, so another task may get the same number elsewhere.
             let is_published =
                 is_of_project && is_host_port && container_port.is_some() && !is_reserved(port.number);
+            let is_published = is_published && find(LOCAL_PORT).is_none();
             let address = find(HOST_IP).and_then(|address| host_address(address).ok());
             EndpointPort {
                 number: port.number,

@@ -28,6 +28,9 @@ mod calls;
 mod capacity;
 #[cfg(test)]
 mod capacity_tests;
+mod conditions;
+#[cfg(test)]
+mod conditions_tests;
 mod connections;
 mod deactivation;
 mod directory;

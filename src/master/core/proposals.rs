@@ -112,7 +112,11 @@ impl Master {
                 self.deactivation_changed(&agent_id, change, refused, now, effects)?;
             }
             (Change::RemoveAgent { agent_id }, _) => self.agent_removed(&agent_id, now, effects),
-            (Change::ForgetAgents { agent_ids }, _) => self.agents_forgotten(&agent_ids),
+            (Change::ForgetAgents { agent_ids }, _) => {
+                self.agents_forgotten(&agent_ids);
+                let forgotten = agent_ids.iter().filter(|id| !self.agents.is_known(id));
+                forgotten.for_each(|id| self.conditions.forget(id));
+            }
             (Change::Sharing(change), None) => self.sharing_changed(&change, now, effects)?,
             (Change::Maintenance(change), None) => self.maintenance_changed(&change, now, effects)?,
             (_, Some(problem)) => return Err(ApiError::Invalid(problem)),

@@ -213,6 +213,7 @@ impl Master {
             effects.push(Effect::Unlink { link: old });
         }
         self.connections.link_agent(link, id.clone());
+        self.conditions.note_registration(&id, link);
         self.monitoring.directory.note_agent(&id);
         let agent = self.agents.register(&id, &registration, &total, link, now);
         let has_returned = is_known || absence.is_some();
@@ -270,6 +271,7 @@ impl Master {
     /// The registry has removed an agent that unregistered, or that a new agent at the same address replaces.
     pub(super) fn agent_removed(&mut self, id: &AgentId, now: Now, effects: &mut Vec<Effect>) {
         self.agents.forget_owner(id);
+        self.conditions.forget(id);
         self.agents.set_deactivation(id, None);
         if let Some((link, agent)) = self.agents.get(id).and_then(|agent| Some((agent.link?, agent))) {
             let is_down = self.maintenance.is_down(&agent.info);

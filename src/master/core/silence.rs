@@ -126,6 +126,7 @@ impl Agent {
 impl Master {
     /// Stops offering the agent's resources until it reconnects.
     pub(super) fn agent_disconnected(&mut self, link: LinkId, now: Now, effects: &mut Vec<Effect>) {
+        self.conditions.close_link(link);
         let Some(id) = self.connections.close_link(link) else { return };
         let Some(agent) = self.agents.get_mut(&id).filter(|agent| agent.link == Some(link)) else { return };
         agent.link = None;

@@ -13,6 +13,7 @@ use mesita_registry::core::{Maintenance, Sharing, State as Registry};
 use super::agents::Agents;
 use super::calls::Answer;
 use super::capacity::HoldIndex;
+use super::conditions::ReportedConditions;
 use super::connections::Connections;
 use super::frameworks::Frameworks;
 use super::ids::Ids;
@@ -80,6 +81,7 @@ pub struct Master {
     pub(super) offers: Offers,
     pub(super) inverse_offers: InverseOffers,
     pub(super) holds: HoldIndex,
+    pub(super) conditions: ReportedConditions,
     /// Copies of the registry's records.
     pub(super) sharing: Arc<Sharing>,
     pub(super) maintenance: Arc<Maintenance>,
@@ -117,6 +119,7 @@ impl Master {
             offers: Offers::default(),
             inverse_offers: InverseOffers::default(),
             holds: HoldIndex::default(),
+            conditions: ReportedConditions::recover(registry),
             sharing,
             maintenance: Arc::clone(registry.maintenance()),
             proposals: Proposals::default(),
@@ -184,6 +187,7 @@ impl Master {
         self.watch_agents(now, effects);
         self.forget_agents(now, effects);
         self.finish_drains(effects);
+        self.record_conditions(effects);
         self.allocator.set_awaits_agents(!self.agents.awaited().is_empty());
         self.update_holds();
         self.make_offers(now, effects);

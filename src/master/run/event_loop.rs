@@ -13,6 +13,7 @@ use mesita_base::id::{AgentId, NodeId};
 use mesita_base::rng::Rng;
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::Clock;
+use mesita_messages::node_conditions::ConditionReport;
 use mesita_registry::core::{Command, Reply};
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -329,7 +330,9 @@ impl MasterLoop {
         term.core.set_command_version(self.registry.view().version());
         let input = match event {
             LoopEvent::Agent(link, message) => match *message {
-                from_agent::Message::AgentAnswer(answer) => return term.on_answer(link, answer),
+                from_agent::Message::AgentAnswer(answer) if !ConditionReport::is_report(&answer) => {
+                    return term.on_answer(link, answer);
+                }
                 _ => Input::Agent { link, message },
             },
             LoopEvent::AgentReturned(input, _room) => input,

@@ -19,6 +19,7 @@ use mesita_base::id::{AgentId, NodeId};
 use mesita_base::time::{Clock, Timestamp};
 use mesita_consensus::core::{Progress, Status};
 #[cfg(feature = "tls")]
+use mesita_messages::node_conditions::ClusterConditions;
 use mesita_registry::core::AccessChange;
 use mesita_registry::core::{AgentEntry, Change, KNOWS_NODES, Standing, State};
 use mesita_registry::run::{Leadership, ProposeError, RecordError, Registry};
@@ -282,6 +283,7 @@ impl ClusterApi for ClusterOperations {
         let broken_links = self.reports.broken_links(&state, now);
         warnings.extend(BrokenLink::warnings(&broken_links));
         warnings.extend(shortage);
+        warnings.extend(ClusterConditions { conditions: state.conditions().collect() }.warnings());
         warnings.extend(gone_agent_warnings(&state));
         warnings.extend(super::volume_warnings::list(&state, now));
         let masters = masters.collect();

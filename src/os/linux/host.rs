@@ -27,6 +27,12 @@ pub fn hard_limits() -> Vec<(&'static str, u64)> {
     limits.filter_map(|(name, resource)| Some((name, getrlimit(resource).ok()?.1))).collect()
 }
 
+/// The version of the Linux kernel, as `uname -r` prints it.
+#[must_use]
+pub fn linux_version() -> Option<String> {
+    Some(fs::read_to_string("/proc/sys/kernel/osrelease").ok()?.trim().to_owned())
+}
+
 /// Whether the kernel has loaded the filter table of `iptables-legacy`. Asking that program would load it.
 #[must_use]
 pub fn has_legacy_iptables() -> bool {

@@ -170,6 +170,14 @@ pub fn is_in_cgroup(pid: u32, name: &str) -> bool {
         && fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|text| text.contains(name))
 }
 
+/// Whether a thread of a process runs. One whose main thread has exited looks ended, although the others go on.
+#[must_use]
+pub fn is_alive(pid: i32) -> bool {
+    let has_other_threads =
+        || fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1);
+    look(pid).is_some_and(|process| !process.ended || has_other_threads())
+}
+
 /// The id of a process in its own, innermost PID namespace.
 #[must_use]
 pub fn innermost_id(pid: i32) -> Option<i32> {

@@ -21,6 +21,12 @@ pub(crate) fn emulator_registry() -> Option<&'static Path> {
     None
 }
 
+/// Always `None`.
+#[must_use]
+pub fn linux_version() -> Option<String> {
+    None
+}
+
 /// No limit of this process binds a container engine, which runs in a virtual machine.
 #[must_use]
 pub fn hard_limits() -> Vec<(&'static str, u64)> {

@@ -92,6 +92,12 @@ pub fn is_here(pid: i32) -> bool {
     look(pid).is_some()
 }
 
+/// Whether a process exists and has not ended.
+#[must_use]
+pub fn is_alive(pid: i32) -> bool {
+    look(pid).is_some_and(|process| !process.ended)
+}
+
 /// Always false: containers run in a virtual machine, whose process ids mean nothing here.
 #[must_use]
 pub fn is_in_cgroup(_pid: u32, _name: &str) -> bool {

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use mesita_api::{registry as wire, v1};
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 use mesita_base::time::Timestamp;
+use mesita_messages::event_log::Event;
+use mesita_messages::node_conditions::ConditionReport;
 use prost::Message as _;
 
 use super::access::AccessChange;
 use super::authority::{Authority, AuthorityChange};
 use super::deactivation::{self, DeactivationChange};
+use super::extensions::{CommandExtension, from_json, to_json};
 use super::joining::{TokenEntry, token_from_wire, token_to_wire};
 use super::maintenance::MaintenanceChange;
 use super::masters::{MasterEntry, node_id, optional_node};
@@ -154,6 +157,10 @@ pub enum Change {
     Maintenance(MaintenanceChange),
     /// A command of the service framework.
     Service(mesita_state::Command),
+    /// An agent has reported its conditions. Since version 14.
+    SetConditions(ConditionReport),
+    /// Adds events to the history that no other command implies. Since version 14.
+    RecordEvents(Vec<Event>),
     /// Every master understands commands of this version from now on.
     RaiseVersion(u32),
 }
@@ -180,11 +187,26 @@ impl From<mesita_state::DecodeError> for DecodeError {
     }
 }
 
+impl From<serde_json::Error> for DecodeError {
+    fn from(error: serde_json::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<prost::DecodeError> for DecodeError {
+    fn from(error: prost::DecodeError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 impl Command {
     /// Encodes the command as protobuf.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        wire::Command { time_ns: self.time.nanos(), command: Some(self.change.to_wire()) }.encode_to_vec()
+        let mut bytes =
+            wire::Command { time_ns: self.time.nanos(), command: self.change.to_wire() }.encode_to_vec();
+        bytes.extend(self.change.extension().encode_to_vec());
+        bytes
     }
 
     /// Reads what [`Command::encode`] wrote.
@@ -192,20 +214,40 @@ impl Command {
     /// # Errors
     /// The bytes are malformed, or a later version encoded them.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let message = wire::Command::decode(bytes).map_err(|error| DecodeError(error.to_string()))?;
-        let command =
-            message.command.ok_or_else(|| DecodeError("a command of a later version".to_owned()))?;
-        Ok(Self { time: Timestamp::from_nanos(message.time_ns), change: Change::from_wire(command)? })
+        let message = wire::Command::decode(bytes)?;
+        let change = match message.command {
+            Some(command) => Change::from_wire(command)?,
+            None => Change::from_extension(CommandExtension::decode(bytes)?)?,
+        };
+        Ok(Self { time: Timestamp::from_nanos(message.time_ns), change })
     }
 }
 
 impl Change {
-    fn to_wire(&self) -> wire::command::Command {
+    fn extension(&self) -> CommandExtension {
+        let mut extension = CommandExtension::default();
+        match self {
+            Self::SetConditions(report) => extension.conditions = Some(to_json(report)),
+            Self::RecordEvents(events) => extension.events = Some(to_json(events)),
+            _ => {}
+        }
+        extension
+    }
+
+    fn from_extension(extension: CommandExtension) -> Result<Self, DecodeError> {
+        match (extension.conditions, extension.events) {
+            (Some(report), _) => Ok(Self::SetConditions(from_json(&report)?)),
+            (None, Some(events)) => Ok(Self::RecordEvents(from_json(&events)?)),
+            (None, None) => Err(DecodeError("a command of a later version".to_owned())),
+        }
+    }
+
+    /// `None` for a change that only [`Self::extension`] encodes.
+    fn to_wire(&self) -> Option<wire::command::Command> {
         use wire::command::Command as Wire;
 
         let agent_id = AgentId::to_string;
-        let put_token = |digest, entry| wire::PutToken { token: token_to_wire(digest, entry) };
-        match self {
+        Some(match self {
             Self::CreateCluster { cluster_id, version } => Wire::CreateCluster(wire::CreateCluster {
                 cluster_id: cluster_id.clone(),
                 version: Some(*version),
@@ -268,7 +310,8 @@ impl Change {
             Self::Maintenance(change) => change.to_wire(),
             Self::Service(command) => Wire::Service(command.encode()),
             Self::RaiseVersion(version) => Wire::RaiseVersion(wire::RaiseVersion { version: *version }),
-        }
+            Self::SetConditions(_) | Self::RecordEvents(_) => return None,
+        })
     }
 
     fn from_wire(command: wire::command::Command) -> Result<Self, DecodeError> {
@@ -340,6 +383,10 @@ impl Change {
             Wire::RaiseVersion(raise) => Self::RaiseVersion(check_version(raise.version)?),
         })
     }
+}
+
+fn put_token(digest: &[u8], entry: &TokenEntry) -> wire::PutToken {
+    wire::PutToken { token: token_to_wire(digest, entry) }
 }
 
 /// Checks that this program knows all commands of a version.

@@ -9,6 +9,10 @@ mod authority;
 mod backup;
 mod command;
 mod deactivation;
+mod event_log;
+#[cfg(test)]
+mod event_log_tests;
+mod extensions;
 mod joining;
 mod maintenance;
 mod masters;
@@ -23,6 +27,7 @@ pub use authority::{Authority, AuthorityChange, ReplacedAuthority};
 pub use backup::Backup;
 pub use command::{Change, Command, DecodeError, Reply};
 pub use deactivation::{Deactivation, DeactivationChange, Drain};
+pub use event_log::{EventLog, MAX_EVENT_TEXT_BYTES, MAX_EVENTS_PER_KIND, MAX_FAILURES_PER_SERVICE};
 pub use joining::TokenEntry;
 pub use maintenance::{Maintenance, MaintenanceChange};
 pub use masters::MasterEntry;
@@ -70,3 +75,5 @@ pub const TAKES_LARGE_RELEASES: u32 = 14;
 pub const KEEPS_INSTANCES: u32 = 14;
 /// The first version that records the room that apps keep while their instances are being replaced.
 pub const HOLDS_CAPACITY: u32 = 14;
+/// The first version that records the conditions of nodes and a history of events.
+pub const RECORDS_EVENTS: u32 = 14;

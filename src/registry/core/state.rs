@@ -1,29 +1,32 @@
 //! The state of the registry.
 
+mod events;
 mod snapshot;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesita_api::agent_names::node_name;
+use mesita_api::agent_names::{machine_name, node_name};
 use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
+use mesita_messages::node_conditions::{ConditionReport, Conditions, NodeCondition};
 use mesita_state::Command as ServiceCommand;
 
 use super::access::{ApiAccess, ApiToken};
 use super::authority::{Authority, ReplacedAuthority};
 use super::command::{Change, Command, Reply};
 use super::deactivation::{Deactivation, DeactivationChange};
+use super::event_log::EventLog;
 use super::joining::{Joining, TokenEntry};
 use super::maintenance::Maintenance;
 use super::masters::{MasterEntry, Masters};
 use super::refusal::Refusal;
 use super::sharing::Sharing;
-use super::{KNOWS_API_TOKENS, RECORDS_COPIES, VERSION};
+use super::{KNOWS_API_TOKENS, RECORDS_COPIES, RECORDS_EVENTS, VERSION};
 
 /// The registry remembers at most this many removed frameworks, whose ids stay refused.
 pub const MAX_REMOVED_FRAMEWORKS: usize = 1_000;
@@ -52,6 +55,8 @@ pub struct AgentEntry {
     pub node: Option<NodeId>,
     /// How an operator keeps the agent out of use, if one does.
     pub deactivation: Option<Deactivation>,
+    /// The faults that the agent last reported.
+    pub conditions: Conditions,
 }
 
 /// The record of a framework.
@@ -80,6 +85,7 @@ pub struct State {
     access: Arc<ApiAccess>,
     sharing: Arc<Sharing>,
     maintenance: Arc<Maintenance>,
+    events: Arc<EventLog>,
 }
 
 impl State {
@@ -212,6 +218,26 @@ impl State {
         &self.maintenance
     }
 
+    /// The history of the cluster.
+    #[must_use]
+    pub fn events(&self) -> &EventLog {
+        &self.events
+    }
+
+    /// The conditions of all agents that are not gone. Those of an unreachable agent are the last ones that it reported.
+    pub fn conditions(&self) -> impl Iterator<Item = NodeCondition> {
+        let present = self.agents().filter(|(_, entry)| entry.standing != Standing::Gone);
+        present.flat_map(|(id, entry)| {
+            entry.conditions.present.iter().map(move |(condition, details)| NodeCondition {
+                node: machine_name(&entry.info).to_owned(),
+                agent_id: id.to_string(),
+                condition: *condition,
+                details: details.clone(),
+                hides_containers: entry.conditions.hides_containers,
+            })
+        })
+    }
+
     /// The state of the service framework.
     #[must_use]
     pub fn service(&self) -> &Arc<mesita_state::State> {
@@ -236,7 +262,14 @@ impl State {
 
     /// Applies a command.
     pub fn apply(&mut self, command: Command) -> Reply {
-        self.try_apply(command).unwrap_or_else(Reply::Refused)
+        let time = command.time;
+        let events =
+            if self.version >= RECORDS_EVENTS { self.events_of(&command.change) } else { Vec::new() };
+        let reply = self.try_apply(command).unwrap_or_else(Reply::Refused);
+        if matches!(reply, Reply::Done | Reply::Service(mesita_state::Reply::Done)) {
+            events.into_iter().for_each(|event| Arc::make_mut(&mut self.events).record(event, time));
+        }
+        reply
     }
 
     fn try_apply(&mut self, command: Command) -> Result<Reply, Refusal> {
@@ -272,6 +305,8 @@ impl State {
             Change::Sharing(change) => Arc::make_mut(&mut self.sharing).apply(&change)?,
             Change::Maintenance(change) => self.maintenance = self.maintenance.after(&change)?.into(),
             Change::Service(command) => return Ok(self.apply_to_service(command, time)),
+            Change::SetConditions(report) => self.set_conditions(report)?,
+            Change::RecordEvents(_) => {}
             Change::RaiseVersion(version) => self.version = self.version.max(version),
         }
         Ok(Reply::Done)
@@ -319,7 +354,8 @@ impl State {
             return Err(Refusal::AgentExists(id));
         }
         self.refuse_removed_node(node)?;
-        let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation: None };
+        let (deactivation, conditions) = (None, Conditions::default());
+        let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation, conditions };
         self.agents.insert(id, entry);
         Ok(())
     }
@@ -422,7 +458,8 @@ impl State {
         let known = self.agents.get(&id);
         let node = node.or_else(|| known?.node);
         let deactivation = known.and_then(|known| known.deactivation);
-        let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation };
+        let conditions = known.map(|known| known.conditions.clone()).unwrap_or_default();
+        let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation, conditions };
         self.agents.insert(id, entry);
         Ok(())
     }
@@ -436,6 +473,13 @@ impl State {
         let entry = self.agents.get_mut(id).filter(|entry| entry.standing != Standing::Gone);
         let entry = entry.ok_or_else(|| Refusal::UnknownAgent(id.clone()))?;
         entry.deactivation = change.apply(entry.deactivation, time)?;
+        Ok(())
+    }
+
+    fn set_conditions(&mut self, report: ConditionReport) -> Result<(), Refusal> {
+        let id = AgentId::new(&report.agent_id);
+        let entry = self.agents.get_mut(&id).filter(|entry| entry.standing != Standing::Gone);
+        entry.ok_or(Refusal::UnknownAgent(id))?.conditions = report.conditions;
         Ok(())
     }
 

@@ -46,6 +46,7 @@ const ASSETS: &[Asset] = assets![
     "files.js": SCRIPT,
     "format.js": SCRIPT,
     "frameworks.js": SCRIPT,
+    "history.js": SCRIPT,
     "jobs.js": SCRIPT,
     "logs.js": SCRIPT,
     "main.js": SCRIPT,

@@ -9,7 +9,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mesita_sim::{Counts, Failure, Options, Report, play, run, run_data_world, run_update_world, shrink};
+use mesita_sim::{
+    Counts, Failure, Options, Report, play, run, run_data_world, run_engine_world, run_update_world, shrink,
+};
 
 /// Simulations in a short run.
 const SEEDS: u64 = 20;
@@ -211,6 +213,22 @@ fn releases_do_what_their_plans_announce() {
 }
 
 #[test]
+fn services_survive_engines_that_die_hang_and_fill_up() {
+    let mut counts = Counts::new();
+    // These worlds run for minutes of simulated time.
+    for seed in seeds().into_iter().take(if is_long_run() { usize::MAX } else { 6 }) {
+        let counted = run_engine_world(seed)
+            .unwrap_or_else(|failure| panic!("{failure}MESITA_SEED={seed} repeats that"));
+        counted.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+    }
+    eprintln!("{counts:?}");
+    assert!(
+        is_long_run() || counts.values().filter(|count| **count > 0).count() == 5,
+        "something never happens: {counts:?}"
+    );
+}
+
+#[test]
 fn services_recover_from_changes_of_quota_and_maintenance() {
     let reports = run_all(&worlds("sharing", 4));
     assert!(reports.len() < 5 || sum(&reports, |it| it.emptied_machines) > 0);
@@ -339,6 +357,7 @@ fn planted_bugs_are_found() {
             );
             let found = (1..=WITHIN).find_map(|seed| match bug {
                 Bug::GiveAwayRoom | Bug::StopForRoom => run_update_world(seed).err(),
+                Bug::WaitForEngine | Bug::MoveStrandedData => run_engine_world(seed).err(),
                 _ if is_about_data => run_data_world(seed).err(),
                 _ => run(seed, &options(seed)).err(),
             });

@@ -74,6 +74,26 @@ fn health_checks_start_after_their_delay_and_report_changes() {
 }
 
 #[test]
+fn a_check_that_could_not_run_neither_fails_nor_resets_the_failures() {
+    let mut env = TestEnv::registered();
+    let spec = env.running(with_health(), &[]);
+    env.wait(seconds(5));
+    probed(&mut env, &spec, true, ProbeResult::Tcp(true));
+    expect_health(&mut env, true);
+    for _ in 0..3 {
+        for _ in 0..5 {
+            env.wait(seconds(2));
+            probed(&mut env, &spec, true, ProbeResult::NotRun);
+            env.no_effects();
+        }
+        env.wait(seconds(2));
+        probed(&mut env, &spec, true, ProbeResult::Tcp(false));
+        expect_health(&mut env, false);
+    }
+    env.signal(Signal::Term);
+}
+
+#[test]
 fn failures_in_the_grace_period_do_not_count() {
     let mut env = TestEnv::registered();
     let spec = env.running(with_health(), &[]);

@@ -228,29 +228,6 @@ fn a_kill_under_way_has_the_reason_of_the_drain() {
     assert_eq!(env.update("t", State::TaskKilled).reason(), Reason::AgentDraining);
 }
 
-#[test]
-fn a_disk_shortage_is_reported_once_to_each_master() {
-    let mut env = TestEnv::registered();
-    let told = |env: &mut TestEnv| match env.sent() {
-        from_agent::Message::Pausing(pausing) => pausing.is_paused,
-        other => panic!("{other:?}"),
-    };
-    env.handle(Input::DiskSpace { is_short: false });
-    env.no_effects();
-    env.handle(Input::DiskSpace { is_short: true });
-    assert!(told(&mut env));
-    env.handle(Input::DiskSpace { is_short: true });
-    env.no_effects();
-    env.handle(Input::Disconnected);
-    env.handle(Input::Connected);
-    assert!(matches!(env.sent(), from_agent::Message::Reregister(_)));
-    env.receive(registered("S1"));
-    assert!(told(&mut env));
-    env.handle(Input::DiskSpace { is_short: false });
-    assert!(!told(&mut env));
-    env.no_effects();
-}
-
 /// A Shutdown message confirms that the agent left only after the agent has asked to unregister.
 #[test]
 fn a_shutdown_before_the_agent_unregisters_is_a_refusal() {

@@ -2,6 +2,7 @@
 //! random sequences with crashes that lose unfinished writes.
 
 mod checks;
+mod conditions;
 mod containers;
 mod drain;
 mod executors;

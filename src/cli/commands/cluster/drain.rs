@@ -22,6 +22,7 @@ use mesita_marathon::core::placement_failure_alone;
 use serde_json::json;
 
 use super::{RETRY_DELAY, node_named};
+use crate::commands::outages::read_conditions;
 use crate::interaction::data_loss;
 use crate::output::{Printer, Report};
 
@@ -94,7 +95,10 @@ pub(super) async fn drain(arguments: &DrainArgs, target: &Target, printer: Print
             until_working(&mut moving, &services, printer).await
         });
         let outcome = tokio::time::timeout(timeout, waiting).await;
-        outcome.unwrap_or_else(|_| Err(unfinished(node, &status, &moving)))?;
+        match outcome {
+            Ok(outcome) => outcome?,
+            Err(_) => return Err(Box::pin(with_conditions(unfinished(node, &status, &moving), target)).await),
+        }
     }
     let mut lines = vec![match status.availability {
         Availability::Drained => {
@@ -119,7 +123,10 @@ async fn announce(
 ) -> Result<Vec<String>> {
     let node = &arguments.node;
     let before: DrainStatus = services.target().get(path).await?;
-    let others = other_agents(node, services.target()).await?;
+    let conditions = read_conditions(services.target()).await?;
+    conditions.warnings().iter().for_each(|warning| printer.warning(warning));
+    let mut others = other_agents(node, services.target()).await?;
+    others.retain(|agent| conditions.of_node(machine_name(agent)).next().is_none());
     let mut moving = Vec::new();
     let mut leaves_data = false;
     for id in before.apps.iter().filter(|id| !before.apps_with_data.contains(id)) {
@@ -335,9 +342,22 @@ fn unfinished(node: &str, status: &DrainStatus, down: &[String]) -> ClientError 
         Some(first) => {
             (format!("it still runs {}", status.apps.join(", ")), format!("mesita explain {first}"))
         }
-        None => ("tasks of other frameworks are still ending".to_owned(), "mesita cluster status".to_owned()),
+        None => ("tasks are still ending".to_owned(), "mesita cluster status".to_owned()),
     };
     ClientError::with(Exit::TimedOut, format!("the drain of {node} goes on: {problem}")).hint(hint)
+}
+
+/// Adds the conditions of nodes to an error. They keep containers from ending on this node, or from starting on others.
+async fn with_conditions(mut error: ClientError, target: &Target) -> ClientError {
+    match read_conditions(target).await {
+        Ok(conditions) => {
+            conditions.warnings().iter().for_each(|warning| error.message += &format!("\n{warning}"))
+        }
+        Err(problem) => {
+            error.message += &format!("\nthe conditions of the nodes are unknown: {}", problem.message)
+        }
+    }
+    error
 }
 
 fn report(node: &str, status: &DrainStatus, lines: Vec<String>) -> Report {

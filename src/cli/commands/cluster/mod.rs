@@ -9,12 +9,14 @@ use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::lookup::ambiguous;
 use mesita_client::{ClientError, Exit, Result};
+use mesita_messages::node_conditions::ClusterConditions;
 use mesita_node::settings::Settings;
 use serde_json::json;
 
 use super::cluster::drain::DrainArgs;
 use super::cluster::snapshot::{RecoverArgs, RestoreArgs, SnapshotCommand};
 use super::cluster::token::TokenCommand;
+use super::outages::read_conditions;
 use crate::output::{Printer, Report, Table};
 
 pub(crate) mod drain;
@@ -148,7 +150,18 @@ async fn status(target: &Target) -> Result<Report> {
     let mut table =
         Table::new(&["NODE", "ROLE", "ALIVE", "LAG", "PEERS", "MESOS API", "VERSION", "NAME", "TASKS"]);
     let dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
-    let tasks = |availability: Option<Availability>| availability.map_or("-", Availability::name).to_owned();
+    // Only a leader knows them.
+    let has_leader = status.masters.iter().any(|master| master.role == "leader");
+    let conditions = if has_leader { read_conditions(target).await? } else { ClusterConditions::default() };
+    let tasks = |availability: Option<Availability>, name: &str| {
+        let usual = availability
+            .filter(|one| *one != Availability::Active || conditions.of_node(name).next().is_none());
+        let words = usual
+            .map(Availability::name)
+            .into_iter()
+            .chain(conditions.of_node(name).map(|one| one.condition.name()));
+        dash(&Vec::from_iter(words).join(","))
+    };
     for master in &status.masters {
         table.row(vec![
             master.id.clone(),
@@ -159,7 +172,7 @@ async fn status(target: &Target) -> Result<Report> {
             dash(&master.master_address),
             dash(&master.version),
             dash(&master.name),
-            tasks(master.availability),
+            tasks(master.availability, &master.name),
         ]);
     }
     for agent in &status.agent_nodes {
@@ -175,7 +188,7 @@ async fn status(target: &Target) -> Result<Report> {
             none(),
             none(),
             dash(name),
-            tasks(agent.availability),
+            tasks(agent.availability, name),
         ]);
     }
     let mut lines = vec![
@@ -194,6 +207,7 @@ async fn status(target: &Target) -> Result<Report> {
     let ids = ids.chain(status.agent_nodes.iter().map(|agent| &agent.id)).cloned().collect();
     let mut document = reply.json();
     document["schema"] = json!(1);
+    document["conditions"] = json!(conditions.conditions);
     Ok(Report { json: document, items: Some("masters"), lines, ids })
 }
 

@@ -1,10 +1,12 @@
 //! `mesita cluster remove`: takes a node out of the cluster for good.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use mesita_api::copies::{CopyState, VolumeCopies};
 use mesita_api::interfaces::cluster::{ClusterStatus, PATH};
+use mesita_api::transfers::{Backup, BackupStore};
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::operations::OperationClient;
@@ -80,12 +82,16 @@ fn unique_name<'a>(status: &'a ClusterStatus, id: &str) -> Option<&'a str> {
     if is_shared { None } else { Some(name) }
 }
 
-/// Names the volumes whose data the cluster loses with a node.
+/// Names the volumes whose data or backups the cluster loses with a node.
 async fn warn_of_volumes(node: &str, target: &Target, printer: Printer) {
-    let listing = async { OperationClient::new(target)?.copies().await };
-    let problem = match tokio::time::timeout(VOLUMES_TIMEOUT, listing).await {
-        Ok(Ok(volumes)) => {
-            for warning in volumes.iter().filter_map(|volume| loss_of(volume, node)) {
+    let listing = async {
+        let operations = OperationClient::new(target)?;
+        tokio::try_join!(operations.copies(), operations.backups())
+    };
+    let problem = match tokio::time::timeout(VOLUMES_TIMEOUT, Box::pin(listing)).await {
+        Ok(Ok((volumes, backups))) => {
+            let losses = volumes.iter().filter_map(|volume| loss_of(volume, node));
+            for warning in losses.chain(lost_backups(&backups.backups, node)) {
                 printer.warning(&warning);
             }
             return;
@@ -93,7 +99,7 @@ async fn warn_of_volumes(node: &str, target: &Target, printer: Printer) {
         Ok(Err(error)) => error.message,
         Err(_) => "the cluster does not answer".to_owned(),
     };
-    printer.warning(&format!("it is not known whether {node} has volumes: {problem}"));
+    printer.warning(&format!("it is not known whether {node} has volumes or backups: {problem}"));
 }
 
 /// What the removal of a node means for a volume. `None` if other nodes have all its data.
@@ -110,6 +116,21 @@ fn loss_of(volume: &VolumeCopies, node: &str) -> Option<String> {
         "the copy {} of {name} on {node} may have writes that no other copy has; `mesita volume copies {name}` compares them",
         undecided.label()
     ))
+}
+
+/// A warning for each volume whose backups are all on a node.
+fn lost_backups(backups: &[Backup], node: &str) -> Vec<String> {
+    let is_on_node =
+        |backup: &&Backup| matches!(&backup.file.store, BackupStore::Node { node: name, .. } if name == node);
+    let (lost, kept): (Vec<&Backup>, Vec<&Backup>) = backups.iter().partition(is_on_node);
+    let mut volumes: BTreeSet<&String> = lost.iter().flat_map(|backup| &backup.volumes).collect();
+    volumes.retain(|volume| !kept.iter().any(|backup| backup.volumes.contains(volume)));
+    let warning = |volume: &String| {
+        format!(
+            "{node} holds the only backups of {volume}; first make one elsewhere with `mesita volume backup {volume} --to STORE`"
+        )
+    };
+    volumes.into_iter().map(warning).collect()
 }
 
 #[cfg(test)]

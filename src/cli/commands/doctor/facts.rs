@@ -73,7 +73,7 @@ async fn cluster_ports(target: Option<&Target>) -> Option<ClusterPorts> {
 }
 
 async fn engine() -> Option<Result<EngineFacts, EngineProblem>> {
-    use mesita_docker::engine::{Engine, EngineError, is_podman};
+    use mesita_docker::engine::{Engine, EngineDisk, EngineError, is_podman};
 
     let ask = async {
         let engine = Engine::default();
@@ -83,6 +83,7 @@ async fn engine() -> Option<Result<EngineFacts, EngineProblem>> {
             is_podman: is_podman().await?,
             version: info.server_version.unwrap_or_default(),
             storage_driver: info.driver.unwrap_or_default(),
+            disk_shortage: EngineDisk::find().await?.shortage(false),
         })
     };
     Some(match tokio::time::timeout(ANSWER_TIMEOUT, ask).await {

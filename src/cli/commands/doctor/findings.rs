@@ -34,6 +34,8 @@ pub(super) struct EngineFacts {
     pub(super) is_podman: bool,
     pub(super) version: String,
     pub(super) storage_driver: String,
+    /// What its disk lacks.
+    pub(super) disk_shortage: Option<String>,
 }
 
 /// Who holds a port.
@@ -179,6 +181,14 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings.extend(facts.ports.iter().map(|one| port(one, is_running)));
     findings.extend(firewall(&facts.firewall));
     findings.extend(disk(&facts.disk));
+    let engine_shortage = facts.engine.iter().flatten().filter_map(|engine| engine.disk_shortage.as_ref());
+    findings.extend(engine_shortage.map(|shortage| {
+        failure(
+            "disk",
+            format!("Docker's disk is full: {shortage}"),
+            "free up space; `docker system df` shows what uses it",
+        )
+    }));
     findings.push(certificate(&facts.certificate, facts.now));
     match &facts.cluster {
         ClusterState::NotRunning(address) => {
@@ -232,7 +242,7 @@ fn engine(engine: &Result<EngineFacts, EngineProblem>, is_node: bool) -> Finding
             format!("on Podman {version}, containers do not reach the services of other machines by name"),
             "give this node Docker, unless it stays the only machine of its cluster",
         ),
-        Ok(EngineFacts { is_podman, version, storage_driver }) => {
+        Ok(EngineFacts { is_podman, version, storage_driver, .. }) => {
             let name = if *is_podman { "Podman" } else { "Docker" };
             let text = format!("{name} {version} with the storage driver {storage_driver}");
             if SLOW_STORAGE_DRIVERS.contains(&storage_driver.as_str()) {
@@ -456,6 +466,7 @@ mod tests {
             is_podman: false,
             version: "27.0".to_owned(),
             storage_driver: storage_driver.to_owned(),
+            disk_shortage: None,
         }
     }
 

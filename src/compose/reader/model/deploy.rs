@@ -13,6 +13,8 @@ pub struct Rollout {
     pub failure_action: Option<&'static str>,
     /// `update_config.monitor`, in milliseconds.
     pub monitor_ms: Option<u64>,
+    /// Whether the service has `replicas` or `mode: global`, and no restart policy. Swarm would restart it, and Compose would not.
+    pub relies_on_swarm_restarts: bool,
     /// `labels`, for templates.
     pub labels: BTreeMap<String, String>,
 }

@@ -91,6 +91,8 @@ pub struct Port {
     pub protocol: Protocol,
     /// Name that the user gave it.
     pub name: Option<String>,
+    /// Whether it has `mode: host`, so that only the container on the same machine answers.
+    pub is_local: bool,
 }
 
 /// A port that only containers of the same network reach.

@@ -19,6 +19,7 @@ struct Publication {
     host_ip: Option<IpAddr>,
     protocol: Protocol,
     name: Option<String>,
+    is_local: bool,
 }
 
 /// Reads `ports`. An entry that repeats another one is left out, as merged files have them.
@@ -65,6 +66,7 @@ fn short(text: &str) -> Option<Publication> {
         host_ip: if host_ip.is_empty() { None } else { Some(parse_ip(host_ip)?) },
         protocol,
         name: None,
+        is_local: false,
     })
 }
 
@@ -79,14 +81,14 @@ fn long(fields: &mut Fields<'_>) -> Option<Publication> {
     let host_ip = fields.read("host_ip", |cursor| cursor.parsed("an IP address", parse_ip));
     let protocol = fields.read("protocol", |cursor| cursor.parsed("tcp, udp or sctp", parse_protocol));
     let name = fields.text("name");
-    // Without Docker Swarm both modes open the port on the machine that runs the container.
-    fields.read("mode", |cursor| cursor.choice(&[("host", ()), ("ingress", ())]));
+    let is_local = fields.read("mode", |cursor| cursor.choice(&[("host", true), ("ingress", false)]));
     Some(Publication {
         container: container?,
         host: host.flatten(),
         host_ip,
         protocol: protocol.unwrap_or(Protocol::Tcp),
         name,
+        is_local: is_local.unwrap_or(false),
     })
 }
 
@@ -115,6 +117,7 @@ fn expand(publication: &Publication, entry: &Cursor<'_>) -> Vec<Port> {
         host_ip: publication.host_ip,
         protocol: publication.protocol,
         name: publication.name.clone(),
+        is_local: publication.is_local,
     };
     (first..=last).map(port).collect()
 }

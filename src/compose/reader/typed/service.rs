@@ -8,8 +8,8 @@ use super::references::{References, Target};
 use super::{build, ingress, mounts, network, process, resources, schedule};
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
-    Condition, Dependency, KeyPositions, Mount, NetworkMode, PullPolicy, Restart, Service, SharedNamespace,
-    WatchAction, WatchRule,
+    Condition, Dependency, KeyPositions, Mount, NetworkMode, PullPolicy, Restart, Rollout, Service,
+    SharedNamespace, WatchAction, WatchRule,
 };
 use crate::reader::node::Node;
 use crate::reader::not_honoured;
@@ -25,6 +25,8 @@ pub(super) fn service(
     let deploy = fields.mapping("deploy", resources::deploy).unwrap_or_default();
     let restart = fields.non_empty("restart").and_then(|cursor| restart(&cursor));
     let replicas = resources::replicas(fields, &deploy);
+    let is_for_swarm = deploy.replicas.is_some() || deploy.rollout.policy.global;
+    let relies_on_swarm_restarts = is_for_swarm && deploy.restart.or(restart).is_none();
     let mounts = all_mounts(fields, references);
     let mut files =
         |key, kind, folder| fields.or_empty(key, |list| mounts::files(list, kind, folder, references));
@@ -43,7 +45,7 @@ pub(super) fn service(
         container_name: fields.text("container_name"),
         replicas,
         restart: deploy.restart.or(restart).unwrap_or_default(),
-        rollout: deploy.rollout.clone(),
+        rollout: Rollout { relies_on_swarm_restarts, ..deploy.rollout.clone() },
         depends_on: fields.or_empty("depends_on", |cursor| dependencies(cursor, references)),
         healthcheck: fields.mapping("healthcheck", process::healthcheck),
         labels: process::labels(fields, texts),

@@ -15,7 +15,7 @@ const MAX_AGENTS: usize = 16;
 /// Number of agents that are tried for a call that needs only one. Each silent one costs some seconds.
 const MAX_ATTEMPTS: usize = 3;
 
-/// The agents that are not known to be down. Those that have run the project come first.
+/// The agents that are reachable and have no condition. Those that have run the project come first.
 pub(super) struct ProjectAgents<'a> {
     calls: &'a dyn AgentImages,
     all: Vec<Candidate<'a>>,
@@ -37,8 +37,11 @@ pub(super) struct CollectedReports {
 
 impl<'a> ProjectAgents<'a> {
     pub(super) fn new(calls: &'a dyn AgentImages, state: &'a State, project: &str) -> Self {
-        let admitted = state.agents().filter(|(_, agent)| agent.standing == Standing::Admitted);
-        let candidates = admitted.map(|(id, agent)| Candidate {
+        let admitted = || state.agents().filter(|(_, agent)| agent.standing == Standing::Admitted);
+        // If every agent has a condition, their errors tell the user so.
+        let are_all_faulty = admitted().all(|(_, agent)| !agent.conditions.is_empty());
+        let usable = admitted().filter(|(_, agent)| are_all_faulty || agent.conditions.is_empty());
+        let candidates = usable.map(|(id, agent)| Candidate {
             id: id.as_str(),
             machine: machine_name(&agent.info),
             architecture: Processor::of_agent(&agent.info).map(|processor| processor.native),

@@ -11,7 +11,7 @@ use super::failure::DeploymentFailure;
 use super::progress::{Explain, POLL_INTERVAL, Progress, ProgressStyle};
 use super::v2::{self, OnCrashLoop};
 use crate::deployments::explanation;
-use crate::following::{self, Followed, finished_release};
+use crate::following::{self, Followed};
 
 /// Shows the progress of a release until it has a verdict. If that leaves open what becomes of the services, the wait goes on
 /// without it: a later release may have the same definitions, the user may have removed the cause of a failure, and a crash loop
@@ -117,7 +117,7 @@ pub(super) async fn follow_monitored(
     }
     let ended = match followed? {
         Followed::Finished(ended) => *ended,
-        Followed::Rendered(_) => finished_release(&client, release.number).await?,
+        Followed::Rendered(_) => client.finished_release(release.number).await?,
     };
     match &ended.verdict {
         Some(Verdict::Succeeded) => Ok(()),
@@ -151,7 +151,7 @@ async fn failure_error(
         );
     };
     reporter.note(&format!("release {} has failed; the cluster rolls it back", release.number));
-    let hint = match finished_release(client, number).await {
+    let hint = match client.finished_release(number).await {
         Ok(Release { verdict: Some(Verdict::Succeeded), restores: Some(earlier), .. }) => {
             format!("{project} was rolled back, and runs as after release {earlier}")
         }

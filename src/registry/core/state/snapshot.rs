@@ -6,21 +6,25 @@ use mesita_api::registry as wire;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
+use mesita_messages::node_conditions::Conditions;
 use prost::Message as _;
 
 use super::{AgentEntry, FrameworkEntry, Standing, State, agent_id, tombstone};
 use crate::core::access::{ApiAccess, ApiToken};
 use crate::core::authority::{Authority, Replacement};
+use crate::core::extensions::{SnapshotExtension, from_json, to_json};
 use crate::core::joining::{Joining, token_from_wire, token_to_wire};
 use crate::core::masters::{Masters, optional_node};
-use crate::core::{Deactivation, DecodeError, Maintenance, Sharing, VERSION};
+use crate::core::{Deactivation, DecodeError, EventLog, Maintenance, Sharing, VERSION};
 
 impl State {
     /// Encodes the whole state as protobuf.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
         let agents = self.agents.values().map(agent_to_wire).collect();
-        wire::Snapshot { agents, ..self.snapshot_without_agents() }.encode_to_vec()
+        let mut bytes = wire::Snapshot { agents, ..self.snapshot_without_agents() }.encode_to_vec();
+        bytes.extend(self.snapshot_extension().encode_to_vec());
+        bytes
     }
 
     /// The length of [`State::snapshot`]. It copies one agent at a time, because a copy of all is many times that size.
@@ -29,7 +33,17 @@ impl State {
         let empty = wire::Snapshot::default().encoded_len();
         let with_agent = |entry| wire::Snapshot { agents: vec![agent_to_wire(entry)], ..Default::default() };
         let agents: usize = self.agents.values().map(|entry| with_agent(entry).encoded_len() - empty).sum();
-        self.snapshot_without_agents().encoded_len() + agents
+        self.snapshot_without_agents().encoded_len() + agents + self.snapshot_extension().encoded_len()
+    }
+
+    fn snapshot_extension(&self) -> SnapshotExtension {
+        let with_conditions = self.agents().filter(|(_, entry)| entry.conditions != Conditions::default());
+        SnapshotExtension {
+            conditions: with_conditions
+                .map(|(id, entry)| (id.to_string(), to_json(&entry.conditions)))
+                .collect(),
+            events: self.events.after(0).iter().map(to_json).collect(),
+        }
     }
 
     fn snapshot_without_agents(&self) -> wire::Snapshot {
@@ -73,16 +87,18 @@ impl State {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        let snapshot = wire::Snapshot::decode(bytes).map_err(|error| DecodeError(error.to_string()))?;
+        let snapshot = wire::Snapshot::decode(bytes)?;
         if snapshot.format > VERSION {
             return Err(DecodeError(format!(
                 "the snapshot has format {}, this version knows {VERSION}",
                 snapshot.format
             )));
         }
+        let extension = SnapshotExtension::decode(bytes)?;
+        let events = extension.events.iter().map(|event| from_json(event)).collect::<Result<_, _>>()?;
         let mut agents = SharedMap::default();
         for agent in snapshot.agents {
-            let (id, entry) = agent_from_wire(agent)?;
+            let (id, entry) = agent_from_wire(agent, &extension)?;
             agents.insert(id, entry);
         }
         let mut frameworks = SharedMap::default();
@@ -128,6 +144,7 @@ impl State {
                 snapshot.schedule.unwrap_or_default(),
                 snapshot.down_machines.into_iter().collect(),
             )),
+            events: Arc::new(EventLog::restore(events)),
         })
     }
 }
@@ -147,7 +164,10 @@ fn agent_to_wire(entry: &AgentEntry) -> wire::Agent {
     }
 }
 
-fn agent_from_wire(agent: wire::Agent) -> Result<(AgentId, AgentEntry), DecodeError> {
+fn agent_from_wire(
+    agent: wire::Agent,
+    extension: &SnapshotExtension,
+) -> Result<(AgentId, AgentEntry), DecodeError> {
     let standing = match wire::agent::Standing::try_from(agent.standing) {
         Ok(wire::agent::Standing::Admitted) => Standing::Admitted,
         Ok(wire::agent::Standing::Unreachable) => Standing::Unreachable,
@@ -159,5 +179,7 @@ fn agent_from_wire(agent: wire::Agent) -> Result<(AgentId, AgentEntry), DecodeEr
     let id = agent_id(&info).ok_or_else(|| DecodeError("an agent has no id".to_owned()))?;
     let (node, deactivation) = (optional_node(agent.node_id)?, agent.deactivation);
     let deactivation = deactivation.map(Deactivation::from_wire);
-    Ok((id, AgentEntry { info, standing, since, node, deactivation }))
+    let conditions =
+        extension.conditions.get(id.as_str()).map(|text| from_json(text)).transpose()?.unwrap_or_default();
+    Ok((id, AgentEntry { info, standing, since, node, deactivation, conditions }))
 }

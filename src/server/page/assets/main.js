@@ -6,13 +6,14 @@ import { cluster } from "./cluster.js";
 import { h, update } from "./dom.js";
 import { ago, plural } from "./format.js";
 import { frameworks } from "./frameworks.js";
+import { clusterHistory } from "./history.js";
 import { overview } from "./overview.js";
 import { service } from "./service.js";
 import { connect, onChange, store } from "./store.js";
 import { task } from "./task.js";
 import { volumes } from "./volumes.js";
 
-const PAGES = [["#/", "Overview"], ["#/machines", "Machines"], ["#/volumes", "Volumes"], ["#/frameworks", "Frameworks"], ["#/cluster", "Cluster"]];
+const PAGES = [["#/", "Overview"], ["#/machines", "Machines"], ["#/volumes", "Volumes"], ["#/frameworks", "Frameworks"], ["#/cluster", "Cluster"], ["#/history", "History"]];
 /** Interval in milliseconds after which texts such as `3 min ago` are written again. */
 const CLOCK_INTERVAL = 10_000;
 const main = document.getElementById("main");
@@ -28,6 +29,7 @@ function createView() {
   if (path === "/machines") return machines(draw);
   if (path === "/volumes") return volumes(draw);
   if (path === "/frameworks") return frameworks(draw);
+  if (path === "/history") return clusterHistory(part ?? "", draw);
   if (path === "/cluster") return cluster(draw);
   return overview(draw);
 }

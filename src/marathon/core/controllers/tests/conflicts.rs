@@ -85,7 +85,15 @@ fn cluster(hosts: &[&str], services: &[ServiceDefinition]) -> Script {
             resources: resources.to_wire(Format::PostRefinement),
             ..Default::default()
         });
-        (id, Some(KnownAgent { info, is_reachable: true, availability: AgentAvailability::Active }))
+        (
+            id,
+            Some(KnownAgent {
+                info,
+                is_reachable: true,
+                availability: AgentAvailability::Active,
+                conditions: Default::default(),
+            }),
+        )
     });
     script.core.set_agents(agents);
     for service in services {
