@@ -37,8 +37,8 @@ pub use releases::{
 };
 pub use releases::{
     InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, container_name,
-    kept_images, one_off_app, plan_release, project_names, project_status, restored_services, room_wait,
-    stopping_tasks,
+    described, kept_images, one_off_app, plan_release, project_names, project_status, restored_services,
+    room_wait, stopping_tasks,
 };
 pub use replicas::{
     has_outdated_task, is_scaled_away, is_up, replica_volumes, replica_wait, replicas_of, spread_refusal,

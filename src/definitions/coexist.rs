@@ -232,13 +232,13 @@ pub fn written_host_path(app: &AppSpec) -> Option<&str> {
 
 /// Whether a host path holds data. Every machine has the same files of an archive. A relative path is in the sandbox or
 /// in a persistent volume of one instance.
-fn holds_data(path: &str) -> bool {
+pub(super) fn holds_data(path: &str) -> bool {
     let is_of_instance = !path.starts_with('/');
     !is_of_instance && SnapshotPath::parse(path).is_none() && docker::is_data_path(Path::new(path))
 }
 
 /// Removes `.` and repeated slashes from a path.
-fn normal(path: &str) -> PathBuf {
+pub(super) fn normal(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
 }
 

@@ -174,6 +174,16 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
+/// An absolute path without symbolic links in the part of it that exists.
+#[must_use]
+pub fn real_path(path: &Path) -> std::path::PathBuf {
+    let resolve = |existing: &Path| {
+        let missing = path.strip_prefix(existing).ok()?;
+        Some(existing.canonicalize().ok()?.components().chain(missing.components()).collect())
+    };
+    path.ancestors().find_map(resolve).unwrap_or_else(|| path.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

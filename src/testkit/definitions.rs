@@ -1,8 +1,6 @@
 //! What the project of a test runs: its isolated files, and the request that follows from them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::Path;
 
 use mesita_api::marathon::App;
 use mesita_api::projects::{Apply, Goal, Recreate, ServiceDefinition};
@@ -21,14 +19,13 @@ use serde_json::json;
 use super::addresses::{PublishedPorts, publish_in};
 use super::command::Command;
 use super::error::ProjectError;
+use super::folders::isolate_folders;
 use super::isolation::{Isolation, isolate};
 use super::options::ProjectOptions;
 use super::readiness::{self, QUICK_INTERVAL_MS, VolumeContent};
 
 /// The variable that tells a command the name of the isolated copy that it tests.
 pub const COPY_VARIABLE: &str = "MESITA_ISOLATED_PROJECT";
-/// Files that only keep an empty folder in Git.
-const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// The definitions of a test's project. A reset gives it other ones, and so does a change of the number of replicas with
 /// identities.
@@ -179,13 +176,14 @@ impl TestDefinitions {
         }
         // The start has also reported the warnings.
         isolate_as(&present.name, &mut loaded, &options);
+        isolate_folders(&mut loaded.project, &BTreeMap::new(), reporter).await?;
         Self::new(loaded, options, self.ports.clone(), reporter).await
     }
 }
 
 /// Gives a project this name, and makes all that it creates its own. Returns warnings.
 pub(super) fn isolate_as(name: &str, loaded: &mut Loaded, options: &ProjectOptions) -> Vec<String> {
-    isolate(&mut loaded.project, &Isolation { name, published: &options.published, is_empty: &is_empty })
+    isolate(&mut loaded.project, &Isolation { name, published: &options.published })
 }
 
 /// Whether this process is a command that tests the isolated copy with this name. The copy has its services already, with other
@@ -199,13 +197,16 @@ pub fn is_copy(project: &str) -> bool {
 /// wait for the services of the copy, which would replace them, or start one that the test has stopped.
 ///
 /// # Errors
-/// The engine does not answer.
-pub async fn isolate_like_copy(loaded: &mut Loaded) -> Result<(), ProjectError> {
+/// The engine does not answer, an image cannot be had, or the task would write to a database file of the developer.
+pub async fn isolate_like_copy(loaded: &mut Loaded, reporter: &dyn Reporter) -> Result<(), ProjectError> {
     let project = &mut loaded.project;
     let name = project.name.clone();
     // The start of the copy has reported the warnings.
-    isolate(project, &Isolation { name: &name, published: &[], is_empty: &is_empty });
+    isolate(project, &Isolation { name: &name, published: &[] });
     let containers = ProjectContainers::connect(&name).await?.list().await?;
+    let services = containers.iter().filter(|container| !container.is_one_off);
+    let images = services.filter_map(|one| Some((one.service.clone(), one.summary.image.clone()?))).collect();
+    isolate_folders(project, &images, reporter).await?;
     // Only a service with a profile can be missing from the copy.
     let optional = project.services.iter().filter(|(_, service)| !service.profiles.is_empty());
     let mut missing = BTreeSet::from_iter(optional.map(|(name, _)| name.clone()));
@@ -214,15 +215,6 @@ pub async fn isolate_like_copy(loaded: &mut Loaded) -> Result<(), ProjectError> 
         service.depends_on.retain(|name, _| missing.contains(name));
     }
     Ok(())
-}
-
-/// Whether a folder is missing, or has only placeholders. What cannot be read counts as content, so the folder stays mounted.
-fn is_empty(path: &Path) -> bool {
-    let is_placeholder = |entry: fs::DirEntry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name);
-    match fs::read_dir(path) {
-        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_placeholder)),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    }
 }
 
 async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, ProjectError> {
@@ -236,10 +228,7 @@ async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, Proj
         let plan = DeploymentPlan::new(Definitions::of_compose(loaded.clone()), None, reporter).await?;
         release::assemble(&loaded, plan.apps, &options).await
     };
-    Box::pin(preparing).await.map_err(|error| match error.into() {
-        ProjectError::Request(problem) => ProjectError::Image(problem),
-        other => other,
-    })
+    Box::pin(preparing).await.map_err(ProjectError::of_image)
 }
 
 #[cfg(test)]
@@ -252,7 +241,7 @@ mod tests {
         let text = "name: shop\nservices:
       db: {image: a, ports: ['80', '53/udp'], cpus: 0.5, volumes: [/data], healthcheck: {test: [CMD, ping], interval: 7s}}
       web: {image: a, depends_on: [db]}";
-        fs::write(folder.path().join("compose.yaml"), text).unwrap();
+        std::fs::write(folder.path().join("compose.yaml"), text).unwrap();
         let options = ProjectOptions::new(folder.path());
         let loaded = options.load().unwrap();
         let images = BTreeMap::new();

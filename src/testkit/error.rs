@@ -86,6 +86,14 @@ pub enum ProjectError {
 }
 
 impl ProjectError {
+    /// The error of a step that gets the images.
+    pub(super) fn of_image(error: ClientError) -> Self {
+        match error.into() {
+            Self::Request(problem) => Self::Image(problem),
+            other => other,
+        }
+    }
+
     /// Makes the error for a file.
     pub(super) fn of_file(path: &Path) -> impl Fn(io::Error) -> Self + use<> {
         let path = path.to_owned();

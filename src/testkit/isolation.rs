@@ -2,12 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
 
 use mesita_compose::reader::Project;
-use mesita_compose::reader::model::{
-    HostPort, MountSource, Network, NetworkMode, Port, Protocol, Service, Volume,
-};
+use mesita_compose::reader::model::{HostPort, Network, NetworkMode, Port, Protocol};
 
 /// Networks that every engine has. A project cannot get a copy of them.
 const ENGINE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
@@ -18,8 +15,6 @@ pub(super) struct Isolation<'a> {
     pub(super) name: &'a str,
     /// Further TCP ports that the test wants to reach, with their services.
     pub(super) published: &'a [(String, u16)],
-    /// Whether a path of this machine is missing or an empty folder.
-    pub(super) is_empty: &'a dyn Fn(&Path) -> bool,
 }
 
 /// Makes everything that a project creates its own. Returns a warning for each change that its programs may notice.
@@ -29,8 +24,7 @@ pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<S
     replace_container_names(project);
     publish_ports(project, isolation.published);
     own_networks(project, &mut warnings);
-    replace_empty_folders(project, isolation.is_empty, &mut warnings);
-    own_volumes(project, isolation.is_empty, &mut warnings);
+    own_volumes(project, &mut warnings);
     for (name, service) in &mut project.services {
         // Each cluster believes that it has the whole machine, so reservations would only keep services from starting.
         service.resources.cpus_reservation = None;
@@ -153,52 +147,12 @@ fn own_networks(project: &mut Project, warnings: &mut Vec<String>) {
     }
 }
 
-/// Replaces the folders in which containers would create their data by volumes. Services that share a folder share its volume.
-fn replace_empty_folders(
-    project: &mut Project,
-    is_empty: &dyn Fn(&Path) -> bool,
-    warnings: &mut Vec<String>,
-) {
-    let mounts = project.services.values().flat_map(|service: &Service| &service.mounts);
-    let mut keys: BTreeMap<PathBuf, String> = BTreeMap::new();
-    for mount in mounts.filter(|mount| !mount.is_read_only) {
-        let MountSource::Bind(bind) = &mount.source else { continue };
-        if keys.contains_key(&bind.path) || !is_empty(&bind.path) {
-            continue;
-        }
-        let key = format!("folder-{:08x}", crc32c::crc32c(bind.path.as_os_str().as_encoded_bytes()));
-        let volume = Volume {
-            position: mount.position.clone(),
-            name: key.clone(),
-            backups: Vec::new(),
-            is_external: false,
-            driver: None,
-            driver_options: BTreeMap::new(),
-            labels: BTreeMap::new(),
-        };
-        project.volumes.insert(key.clone(), volume);
-        keys.insert(bind.path.clone(), key);
-        warnings.push(format!("the test gets a volume instead of the empty folder {}", bind.path.display()));
-    }
-    for mount in project.services.values_mut().flat_map(|service| &mut service.mounts) {
-        if let MountSource::Bind(bind) = &mount.source
-            && let Some(key) = keys.get(&bind.path)
-        {
-            // A folder of the host hides the files of the image, too.
-            let name = Some(key.clone());
-            let labels = BTreeMap::new();
-            mount.source = MountSource::Volume { name, no_copy: true, subpath: None, labels };
-        }
-    }
-}
-
-/// Makes each volume one of the project. It keeps options only if they mount memory, or a folder with content.
-fn own_volumes(project: &mut Project, is_empty: &dyn Fn(&Path) -> bool, warnings: &mut Vec<String>) {
+/// Makes each volume one of the project. It keeps options only if they mount memory, or a folder, about which `folders` decides.
+fn own_volumes(project: &mut Project, warnings: &mut Vec<String>) {
     let mut names = BTreeMap::new();
     for (key, volume) in &mut project.volumes {
-        let option = |name: &str| volume.driver_options.get(name).map_or("", String::as_str);
-        let is_folder = option("o").split(',').any(|word| word == "bind");
-        let keeps_options = option("type") == "tmpfs" || is_folder && !is_empty(Path::new(option("device")));
+        let is_memory = volume.driver_options.get("type").is_some_and(|kind| kind == "tmpfs");
+        let keeps_options = is_memory || volume.bound_folder().is_some();
         let is_elsewhere =
             !volume.driver_options.is_empty() || volume.driver.as_ref().is_some_and(|name| name != "local");
         if volume.is_external || is_elsewhere && !keeps_options {
@@ -224,9 +178,7 @@ mod tests {
     fn isolated(text: &str) -> (Project, Vec<String>, String) {
         let mut project = project_of(text);
         let published = [("db".to_owned(), 5432)];
-        let is_empty = |path: &Path| path.ends_with("empty");
-        let warnings =
-            isolate(&mut project, &Isolation { name: "t1", published: &published, is_empty: &is_empty });
+        let warnings = isolate(&mut project, &Isolation { name: "t1", published: &published });
         let mapped = apps::apps(&project, &BTreeMap::new(), &apps::Options::default()).expect("apps");
         assert_eq!((mapped.requirements, mapped.warnings), (Vec::new(), Vec::new()));
         (project, warnings, json!(mapped.apps).to_string())
@@ -269,20 +221,5 @@ mod tests {
         let names = Vec::from_iter(project.volumes.values().map(|volume| volume.name.as_str()));
         assert_eq!(names, ["t1_nfs", "t1_old", "t1_one", "t1_plain", "t1_one"]);
         assert_eq!(warnings.len(), 5, "{warnings:#?}");
-    }
-
-    #[test]
-    fn services_share_the_volume_that_replaces_an_empty_folder() {
-        let (project, _, _) = isolated(
-            "services: {web: {image: a, volumes: ['./empty:/in:ro', './code:/app']}, db: {image: a, volumes: ['./empty:/out']}}",
-        );
-        let web = &project.services["web"].mounts;
-        let db = &project.services["db"].mounts;
-        let source = |target: &str| &web.iter().find(|mount| mount.target == target).expect("mounted").source;
-        assert!(
-            matches!(db[0].source, MountSource::Volume { no_copy: true, .. })
-                && *source("/in") == db[0].source
-        );
-        assert!(matches!(source("/app"), MountSource::Bind(_)));
     }
 }

@@ -26,6 +26,8 @@ mod error;
 pub mod explore;
 mod faults;
 mod files;
+mod folder_content;
+mod folders;
 mod health;
 mod images;
 mod isolation;

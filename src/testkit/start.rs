@@ -1,5 +1,6 @@
 //! Starts the project of a test.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -19,6 +20,7 @@ use super::ci_container;
 use super::definitions::{TestDefinitions, isolate_as};
 use super::deployment::Deployment;
 use super::error::ProjectError;
+use super::folders::isolate_folders;
 use super::images::ImageBuilds;
 use super::jobs::{await_jobs, declared_jobs};
 use super::options::ProjectOptions;
@@ -54,7 +56,7 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
     let reporter = &*cluster.reporter;
     let read_options = options.clone();
     let reading = tokio::task::spawn_blocking(move || read(&read_options));
-    let (loaded, builds, warnings) = reading.await.map_err(ProjectError::of_request)??;
+    let (mut loaded, builds, mut warnings) = reading.await.map_err(ProjectError::of_request)??;
     let project = &loaded.project;
     let remote = RemoteProject::connect(&cluster.target, &project.name).await?;
     let problems = Box::pin(record::remove_abandoned(&remote.engine)).await;
@@ -82,6 +84,8 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
             ci_container::mark(&remote.engine, container, &cluster.data_dir).await?;
         }
         builds.provide(&remote.engine.client, reporter).await?;
+        let of_folders = isolate_folders(&mut loaded.project, &BTreeMap::new(), reporter).await?;
+        warnings.extend(of_folders.into_iter().inspect(|warning| reporter.warning(warning)));
         let address = gateway.unwrap_or(Ipv4Addr::LOCALHOST);
         let ports = ownership.ports.as_ref().map(|range| PublishedPorts { address, range: range.ports() });
         let definitions = TestDefinitions::new(loaded, options, ports, reporter).await?;

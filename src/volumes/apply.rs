@@ -13,7 +13,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, fch
 use std::path::{Path, PathBuf};
 
 use mesita_api::volume_orders::TransferError;
-use mesita_os::{disk, files};
+use mesita_os::files;
 use nix::sys::stat::{SFlag, mknod};
 use rustix::fs::{
     AtFlags, CWD, FileType, Mode, OFlags, Stat, Timespec, Timestamps, UTIME_OMIT, XattrFlags, chmodat,
@@ -24,41 +24,10 @@ use rustix::io::Errno;
 use crate::blocks::{PAGE_BYTES, block_length, is_zero};
 use crate::directories::{open_below, open_directory, remove_at};
 use crate::entry::{Entry, FileKind, attributes_of, below, name_of, parent_of};
+use crate::space::SpaceGuard;
 use crate::walk::number;
 use crate::write_back::WriteBack;
 use crate::{Result, failed};
-
-/// Space that a copy leaves free, or a twentieth of a smaller disk. The node and its tasks may need the same disk.
-const RESERVED_BYTES: u64 = 256 << 20;
-/// Bytes after which the free space is checked again.
-const SPACE_CHECK_BYTES: u64 = 2 << 20;
-
-/// Ends a copy before it fills a disk.
-#[derive(Default)]
-pub(crate) struct SpaceGuard {
-    unchecked_bytes: u64,
-}
-
-impl SpaceGuard {
-    /// Notes that so many bytes are about to be written below a directory.
-    pub(crate) fn take(&mut self, directory: &Path, bytes: usize) -> Result<()> {
-        self.unchecked_bytes += bytes as u64;
-        if self.unchecked_bytes < SPACE_CHECK_BYTES {
-            return Ok(());
-        }
-        self.unchecked_bytes = 0;
-        // If the system does not report its space, the write itself reports a full disk.
-        let Some(space) = disk::space(directory) else { return Ok(()) };
-        if space.free >= RESERVED_BYTES.min(space.total / 20) + SPACE_CHECK_BYTES {
-            return Ok(());
-        }
-        let directory = directory.display();
-        let free = space.free >> 20;
-        Err(TransferError::lasting(format!(
-            "the disk with {directory} is full ({free} MiB are left); free some space there"
-        )))
-    }
-}
 
 /// Writes a stream of entries, blocks and removals below one root.
 pub(crate) struct Applier {

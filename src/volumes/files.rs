@@ -9,11 +9,11 @@ use std::path::Path;
 use bytes::{Buf as _, Bytes};
 use mesita_os::files::sync_directory;
 
-use crate::apply::SpaceGuard;
 use crate::blocks::BLOCK_BYTES;
 use crate::error::unexpected;
 use crate::link::Link;
 use crate::records::{Record, RecordReader, RecordWriter};
+use crate::space::SpaceGuard;
 use crate::{Result, failed};
 
 /// Sends what `produce` writes, and waits until the other side has it.

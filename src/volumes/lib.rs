@@ -36,6 +36,7 @@ mod receive;
 mod records;
 pub mod s3;
 mod send;
+mod space;
 mod tar_reader;
 #[cfg(test)]
 mod tests;

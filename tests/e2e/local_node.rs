@@ -24,7 +24,7 @@ fn shop() -> Option<ComposeFolder> {
 }
 
 /// Starts a node as the user of a project.
-fn node_beside(shop: &ComposeFolder, arguments: &[&str]) -> Node {
+pub(crate) fn node_beside(shop: &ComposeFolder, arguments: &[&str]) -> Node {
     let data = shop.path().with_file_name("node");
     let mut command = nodes::command(&data, arguments);
     command.env("XDG_STATE_HOME", shop.path().with_file_name("state")).env("MESITA_RUN_ID", own_run_id());

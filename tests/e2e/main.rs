@@ -37,6 +37,7 @@ mod console;
 mod container_callers;
 mod containers;
 mod copies;
+mod data_folders;
 mod data_plane;
 mod dev;
 mod diagnostics;

@@ -1,8 +1,11 @@
 """Tests the Python package against the real program and engine. tests/e2e/python.rs runs them, and names the image."""
 
+import json
 import os
 import signal
 import socket
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
@@ -82,3 +85,16 @@ def test_a_missing_program_or_file_is_named(mesita_cluster, monkeypatch):
     monkeypatch.setenv("MESITA_BIN", "/absent")
     with pytest.raises(mesita.Error, match="/absent cannot be run"):
         mesita.Cluster()
+
+
+def test_the_summary_names_a_folder_that_tests_share(tmp_path):
+    (tmp_path / "code").mkdir()
+    (tmp_path / "code" / "app.py").touch()
+    service = {"image": os.environ["TEST_IMAGE"], "command": "sleep 1000", "volumes": ["./code:/app"], "stop_grace_period": "0s"}
+    (tmp_path / "compose.yaml").write_text(json.dumps({"name": "shared-code", "services": {"web": service}}))
+    (tmp_path / "test_a.py").write_text("def test_a(mesita_project): pass")
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "mesita.pytest_plugin", "-W", "error"]
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stdout
+    assert ended.stdout.count("warning: the test shares the folder") == 1, ended.stdout

@@ -43,6 +43,8 @@ pub const ONE_OFF: &str = "mesita/one-off";
 pub const CONTAINER_NAME: &str = "mesita/container-name";
 /// Label of an app: the mounts whose files the engine labels for SELinux, as JSON ([`SelinuxLabels`]).
 pub const SELINUX_LABELS: &str = "mesita/selinux-labels";
+/// Label of an app: the other projects that may write to its host folders, separated by commas.
+pub const FOLDERS_SHARED_WITH: &str = "mesita/folders-shared-with";
 /// Label of an app or task: whether agents send its output to their log receivers, `true` or `false`.
 pub const FORWARD_LOGS: &str = "mesita/forward-logs";
 

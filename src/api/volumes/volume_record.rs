@@ -311,12 +311,21 @@ impl VolumeRecord {
             )
         });
         let failed = self.schedules.iter().filter_map(|schedule| {
-            let last = match (self.last_success(schedule), now) {
-                (None, _) => "it has no good backup".to_owned(),
-                (Some(time), Some(now)) => {
-                    format!("its last good backup is {} old", rough_duration(now.since(time.0)))
+            let age = |time: Time| match now {
+                Some(now) => format!("{} old", rough_duration(now.since(time.0))),
+                None => format!("of {}", time.0),
+            };
+            let is_good = |backup: &&Backup| {
+                !backup.is_of_old_copy
+                    && !backup.is_of_earlier_volume
+                    && backup.verification_failure.is_none()
+            };
+            let last = match (self.last_success(schedule), self.backups.iter().rfind(is_good)) {
+                (Some(time), _) => format!("its last good backup is {}", age(time)),
+                (None, Some(other)) => {
+                    format!("its last good backup, which this schedule did not make, is {}", age(other.time))
                 }
-                (Some(time), None) => format!("its last good backup is of {}", time.0),
+                (None, None) => "it has no good backup".to_owned(),
             };
             let (store, failure) = (schedule.schedule.store.to_string(), schedule.failure.as_ref()?);
             Some(format!(
@@ -381,6 +390,14 @@ mod tests {
             record.warnings("data", now),
             [format!("{failed} its last good backup is 3d old: the disk is full")]
         );
+        record.backups.pop();
+        let of_other = &record.warnings("data", now)[0];
+        assert!(
+            of_other.contains("its last good backup, which this schedule did not make, is "),
+            "{of_other}"
+        );
+        record.backups[0].verification_failure = Some("no such table".to_owned());
+        assert!(record.warnings("data", now).iter().any(|text| text.contains("it has no good backup")));
         record.backups.pop();
         assert_eq!(
             record.warnings("data", now),

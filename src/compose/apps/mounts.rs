@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use mesita_api::docker::{self, BindOptions, OtherContainer, Parameter};
-use mesita_api::task_labels::{PROJECT, SELINUX_LABELS, SERVICE, SelinuxLabel, SelinuxLabels};
+use mesita_api::task_labels::{
+    FOLDERS_SHARED_WITH, PROJECT, SELINUX_LABELS, SERVICE, SelinuxLabel, SelinuxLabels,
+};
 
 use super::draft::{Context, Draft, Place};
 use super::{FileToWrite, RequiredThing, image_name};
@@ -57,6 +59,9 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     let labels: SelinuxLabels = service.mounts.iter().filter_map(selinux_label).collect();
     if !labels.is_empty() {
         draft.labels.insert(SELINUX_LABELS.to_owned(), serde_json::json!(labels).to_string());
+    }
+    if !service.folders.shared_with.is_empty() {
+        draft.labels.insert(FOLDERS_SHARED_WITH.to_owned(), service.folders.shared_with.join(","));
     }
     let shared = add_volumes_from(draft);
     // The engine removes a volume that only the image declares with its container, and so with each update.

@@ -416,6 +416,20 @@ fn limits_can_be_written_in_two_places_but_only_once_each() {
 }
 
 #[test]
+fn the_rules_for_folders_name_mounts_and_projects() {
+    for (rules, expected) in [
+        ("{private_in_tests: [./data]}", "the container path of one of the service's volumes"),
+        ("{private_in_tests: /data, shared_in_tests: [/data/]}", "a path that is listed only once"),
+        ("{shared_with: ['a,b']}", "the name of a project"),
+    ] {
+        let text = format!(
+            "services: {{db: {{image: a, volumes: ['./data:/data'], x-mesita: {{folders: {rules}}}}}}}"
+        );
+        assert!(problems(&text).contains(expected), "{}", problems(&text));
+    }
+}
+
+#[test]
 fn problems_in_the_yaml_itself() {
     for (text, expected) in [
         ("services:\n\tweb:", "compose.yaml:2:2: this line is indented with a tab; use spaces"),

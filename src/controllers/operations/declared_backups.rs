@@ -5,10 +5,12 @@
 //! the labels.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
+use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::dumps::DeclaredBackup;
-use mesita_api::marathon::App;
+use mesita_api::marathon::{App, MarathonError};
 use mesita_api::volume_record::{Declaration, Schedule, VolumeRecord};
 use mesita_base::time::Timestamp;
 use mesita_definitions::AppSpec;
@@ -176,6 +178,32 @@ pub(super) fn backup_obstacle(view: &dyn ClusterView, policy: &BackupPolicy) -> 
         );
     }
     checked_store(view, &policy.request()?.store).err().map(|refusal| refusal.to_string())
+}
+
+/// Rejects a declared backup that can never work, because the engine does not keep the data of its volume.
+pub(crate) fn check_backup_sources(
+    view: &dyn ClusterView,
+    apps: &[Arc<AppSpec>],
+) -> Result<(), MarathonError> {
+    // Other clusters ignore the declarations.
+    if !enforces_copies(view) {
+        return Ok(());
+    }
+    for app in apps {
+        for parameter in app.parameters() {
+            let Parameter::Mount(mount) = parameter else { continue };
+            let MountSource::Volume { name: Some(name), driver, options, .. } = &mount.source else {
+                continue;
+            };
+            let is_plain = options.is_empty() && driver.as_ref().is_none_or(|driver| driver == "local");
+            if !is_plain && app.policies.backups.iter().any(|policy| policy.volume == *name) {
+                return Err(MarathonError::BadRequest(format!(
+                    "the declared backup of {name} can never work, because the volume has a driver or driver_opts; move its data into a plain named volume, or remove the backup"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Names the backups of an app that could not run now.

@@ -62,7 +62,7 @@ pub(crate) use contention::takes_snapshot_in;
 pub use contention::transfer_of;
 pub use copies::{await_reports_after_restore, give_up_unplaced, old_copies, spared_volumes, volume_names};
 pub use copy_advice::{CopyProblems, copy_reasons, loss_advice, recovery_advice};
-pub(crate) use declared_backups::backup_warnings;
+pub(crate) use declared_backups::{backup_warnings, check_backup_sources};
 pub(crate) use dump_proofs::check_declared_dumps;
 pub use dumps::{dump_services, load_commands};
 pub use holds::{

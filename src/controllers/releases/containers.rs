@@ -28,7 +28,8 @@ pub(super) fn service_id(app: &AppSpec) -> &str {
 }
 
 /// Names an app for the user of a project.
-pub(super) fn described(app: &AppSpec, own_project: &str) -> String {
+#[must_use]
+pub fn described(app: &AppSpec, own_project: &str) -> String {
     let name = app.replica.as_ref().map_or_else(|| name_of(app), |replica| &replica.service);
     match project_of(app) {
         Some(project) if project == own_project => format!("the service {name}"),

@@ -41,7 +41,7 @@ mod status;
 mod tags;
 mod verdict;
 
-pub use containers::container_name;
+pub use containers::{container_name, described};
 pub use grace::stopping_tasks;
 pub use inputs::{InputsVerdict, RestoredService, kept_images, restored_services};
 pub use planning::{PlannedRelease, plan_release};

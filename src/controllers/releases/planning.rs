@@ -31,7 +31,7 @@ use super::container_reuse::{action_in_same_containers, has_same_containers, in_
 use super::containers::{is_one_off, name_of, scale_of, service_id};
 use super::start_stop::volumes_generation_at;
 use super::tags::accept_record;
-use crate::operations::{backup_warnings, check_declared_dumps};
+use crate::operations::{backup_warnings, check_backup_sources, check_declared_dumps};
 use crate::{ReleasesView, plan};
 
 /// Number of releases of one project that may be without a verdict. More are refused.
@@ -243,6 +243,7 @@ impl ReleaseDraft<'_> {
                 self.remove(&app);
             }
         }
+        check_backup_sources(self.view, &self.started_services())?;
         self.warnings.extend(check_declared_dumps(self.view, &self.services())?);
         // Docker Compose leaves the services alone that the user has not selected.
         self.restart_followers(

@@ -99,7 +99,7 @@ impl Services {
 }
 
 /// The apps of a plan that are new, or of which more than the number of instances changes.
-fn new_configurations(plan: &Plan) -> impl Iterator<Item = AppSpec> {
+pub(super) fn new_configurations(plan: &Plan) -> impl Iterator<Item = AppSpec> {
     let changed = plan.apps.iter().filter(|version| version.last_config_change_ns == version.version_ns);
     // The framework has just encoded these definitions.
     changed.filter_map(|version| AppSpec::of_version(version).ok())

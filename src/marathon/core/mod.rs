@@ -47,6 +47,7 @@ mod events;
 #[cfg(test)]
 mod events_tests;
 mod evictions;
+mod folder_owners;
 mod forwarding;
 #[cfg(test)]
 mod forwarding_tests;

@@ -96,7 +96,14 @@ mod tests {
     fn ask(request: Request) -> (PendingRequest, Answer) {
         let (answer, answered) = oneshot::channel();
         (
-            PendingRequest { request, origin: Origin::default(), is_confined: false, load: None, answer },
+            PendingRequest {
+                request,
+                origin: Origin::default(),
+                is_confined: false,
+                load: None,
+                paths: Default::default(),
+                answer,
+            },
             answered,
         )
     }

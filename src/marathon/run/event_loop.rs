@@ -19,6 +19,7 @@ use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
+use mesita_definitions::RealPaths;
 use mesita_messages::TypedResponse;
 use mesita_registry::core::{
     COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, HOLDS_CAPACITY, RECORDS_COPIES, RECORDS_OWNERS,
@@ -51,6 +52,8 @@ pub(super) struct PendingRequest {
     pub(super) is_confined: bool,
     /// The command with which the requested transfer loads a dump.
     pub(super) load: Option<String>,
+    /// What this machine has at the host paths of the requested release.
+    pub(super) paths: RealPaths,
     pub(super) answer: AnswerSender<TypedResponse>,
 }
 
@@ -372,7 +375,9 @@ impl ServiceLoop {
         let now = self.clock.now();
         let admitted =
             term.waiting_requests.admit(pending, now).and_then(|pending| term.changes.admit(pending));
-        let Some(PendingRequest { request, origin, is_confined, load, answer }) = admitted else { return };
+        let Some(PendingRequest { request, origin, is_confined, load, paths, answer }) = admitted else {
+            return;
+        };
         let changed_group = term.observers.has_readers().then(|| requests::changed_group(&request)).flatten();
         let project = origin.project.clone();
         let view = self.registry.view();
@@ -386,6 +391,7 @@ impl ServiceLoop {
             (Request::Operations(request), Some(load)) => {
                 requests::operations::answer(&request, Some(&load), context)
             }
+            (Request::Projects(request), _) => requests::projects::answer(request, &paths, context),
             (request, _) => requests::answer(request, context),
         };
         if let Some(confinement) = confinement {

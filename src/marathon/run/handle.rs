@@ -22,6 +22,7 @@ use mesita_base::future::BoxFuture;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
+use mesita_definitions::RealPaths;
 use mesita_messages::operations::{BackupOverview, OperationAnswer};
 use mesita_messages::release_plan::PlannedReceipt;
 use mesita_messages::services::{ServiceSummary, ShutdownProgress};
@@ -181,6 +182,18 @@ impl Handle {
 }
 
 impl Handle {
+    /// What this machine has at the host paths of a release.
+    async fn real_paths(&self, request: &ProjectRequest) -> RealPaths {
+        match request {
+            // Simulated tasks mount nothing.
+            ProjectRequest::Change { change, .. } if self.ports.is_some() => match &**change {
+                ProjectChange::Apply(apply) => super::real_paths::look_up(apply, self.registry.view()).await,
+                _ => RealPaths::default(),
+            },
+            _ => RealPaths::default(),
+        }
+    }
+
     /// Answers a request about a project. A release first checks that the machines have what it needs.
     async fn answer_for_project(
         &self,
@@ -189,11 +202,13 @@ impl Handle {
         is_confined: bool,
     ) -> Result<TypedResponse, MarathonError> {
         self.await_release(&request).await;
+        let paths = self.real_paths(&request).await;
         let call = |request: ProjectRequest| {
+            let paths = paths.clone();
             let request = Request::Projects(request);
             let origin = origin.clone();
             self.ask(move |answer| {
-                LoopRequest::Call(PendingRequest { request, origin, is_confined, load: None, answer })
+                LoopRequest::Call(PendingRequest { request, origin, is_confined, load: None, paths, answer })
             })
         };
         let ProjectRequest::Change { name, mut change, is_dry_run, author } = request else {
@@ -273,8 +288,11 @@ impl Handle {
         }
         let is_plan =
             matches!(request, Request::Operations(OperationRequest::Migrate(MigrationRequest::Plan(_))));
+        let paths = RealPaths::default();
         let response = self
-            .ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, load, answer }))
+            .ask(|answer| {
+                LoopRequest::Call(PendingRequest { request, origin, is_confined, load, paths, answer })
+            })
             .await?;
         let Some(workers) = self.workers.as_deref().filter(|_| is_plan) else { return Ok(response) };
         let Document::Operation(OperationAnswer::Migration(mut plan)) = response.document else {

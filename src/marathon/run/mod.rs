@@ -7,6 +7,7 @@ mod event_loop;
 mod handle;
 mod machine_ports;
 mod prober;
+mod real_paths;
 mod registry_logins;
 mod release_inputs;
 mod requests;

@@ -165,6 +165,7 @@ mod tests {
             origin: Origin::default(),
             is_confined: false,
             load: None,
+            paths: Default::default(),
             answer: oneshot::channel().0,
         }
     }

@@ -96,6 +96,18 @@ pub(super) async fn images_of_volume_owners(project: &Project) -> BTreeMap<Strin
     if owners.is_empty() { BTreeMap::new() } else { known(&project.name, &owners).await }
 }
 
+/// What the images of all enabled services declare. Pulls or builds those that this machine's engine lacks.
+///
+/// # Errors
+/// An image cannot be had.
+pub async fn image_facts(project: &Project, reporter: &dyn Reporter) -> Result<BTreeMap<String, ImageFacts>> {
+    let found = known(&project.name, &project.services).await;
+    if found.len() == project.services.len() {
+        return Ok(found);
+    }
+    Box::pin(images::prepare_here(project, &ImagePolicy::default(), reporter)).await
+}
+
 /// The hash that Docker Compose gives to the definition of a service. `hashed_text` is from [`Loaded::hashed_texts`].
 #[must_use]
 pub fn config_hash(hashed_text: &str) -> String {

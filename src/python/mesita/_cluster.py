@@ -31,6 +31,7 @@ class Cluster:
     def __init__(self, agents: int = 1) -> None:
         self._driver = Driver(find_program(), agents)
         self._projects: list[Project] = []
+        self._warnings: list[str] = []
         self.url = self._driver.url
 
     def up(
@@ -71,7 +72,13 @@ class Cluster:
         )
         project = Project(self._driver, started["name"], started["services"], started["warnings"])
         self._projects = [*self.projects, project]
+        self._warnings += [text for text in project.warnings if text not in self._warnings]
         return project
+
+    @property
+    def warnings(self) -> list[str]:
+        """The warnings of all projects that it has started, each once."""
+        return list(self._warnings)
 
     @property
     def projects(self) -> list[Project]:

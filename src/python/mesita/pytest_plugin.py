@@ -76,9 +76,12 @@ def _nearest_project(start: Path) -> Path:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Adds the reports of the running projects to a failed test that uses the cluster."""
+    """Adds the reports of the running projects to a failed test that uses the cluster, and their warnings to each test."""
     report: pytest.TestReport = (yield).get_result()
     cluster = item.config.stash.get(_CLUSTER, None)
+    if cluster is not None:
+        # An attribute of a report also reaches the main process of `pytest-xdist`.
+        vars(report)["mesita_warnings"] = cluster.warnings
     if not report.failed or cluster is None or "mesita_cluster" not in getattr(item, "fixturenames", ()):
         return
     for project in cluster.projects:
@@ -87,3 +90,13 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         except Error as error:
             text = f"there is no report: {error}"
         report.sections.append((f"mesita: {project.name}", text))
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Shows the warnings of the projects, because pytest hides the output of tests that pass."""
+    reports = (report for reports in terminalreporter.stats.values() for report in reports)
+    warnings = dict.fromkeys(text for report in reports for text in getattr(report, "mesita_warnings", ()))
+    if warnings:
+        terminalreporter.section("mesita", yellow=True)
+    for text in warnings:
+        terminalreporter.line(f"warning: {text}")

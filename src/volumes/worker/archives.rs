@@ -132,7 +132,10 @@ impl Worker {
             Ok(DataSize { bytes: encryption::encrypt(&keys, to, plain)?, ..DataSize::default() })
         };
         match place {
-            ArchivePlace::Here(path) => blocking(move || files::create(&path, write)).await,
+            ArchivePlace::Here(_) => {
+                let archive = self.new_archive(&order.agent_id, file)?;
+                blocking(move || archive.create(write)).await
+            }
             ArchivePlace::OtherNode(connection) => {
                 link::run(connection, move |link| files::send(link, write)).await
             }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::archives::StoreAccess;
 use super::copies::VolumeStore;
+use super::drives::NewArchive;
 use super::places::identity;
 use super::users::AllowedUsers;
 use super::{SentOrder, Worker};
@@ -54,7 +55,7 @@ enum Peer {
 /// What this node does with the archive at a path.
 enum ArchiveTransfer {
     Send(PathBuf),
-    Receive(PathBuf),
+    Receive(NewArchive),
 }
 
 impl Worker {
@@ -120,8 +121,11 @@ impl Worker {
                     },
                     name,
                 };
-                let transfer = if upload { ArchiveTransfer::Receive } else { ArchiveTransfer::Send };
-                return serve_archive(self.archive_path(&agent, &file).map(transfer), connection).await;
+                let transfer = match upload {
+                    true => self.new_archive(&agent, &file).map(ArchiveTransfer::Receive),
+                    false => self.archive_path(&agent, &file).map(ArchiveTransfer::Send),
+                };
+                return serve_archive(transfer, connection).await;
             }
             Request::Order(order, login) => {
                 write_message(&mut connection, &self.take_order(order, login, String::new()).await).await
@@ -167,10 +171,9 @@ impl Worker {
         let (Some(agent_id), Some(file)) = (order.peer(), order.file()) else {
             return Err(TransferError::lasting("the order has no archive"));
         };
-        let path = self.archive_path(agent_id, file)?;
         match order.step {
-            Step::Store(_) => Ok(ArchiveTransfer::Receive(path)),
-            _ => Ok(ArchiveTransfer::Send(path)),
+            Step::Store(_) => self.new_archive(agent_id, file).map(ArchiveTransfer::Receive),
+            _ => self.archive_path(agent_id, file).map(ArchiveTransfer::Send),
         }
     }
 
@@ -219,8 +222,8 @@ impl Worker {
 /// Sends or receives an archive. An error in `found` goes to the other side.
 async fn serve_archive(found: Result<ArchiveTransfer>, connection: Connection) -> Result<()> {
     let served = link::run(connection, move |link| match found? {
-        ArchiveTransfer::Receive(path) => {
-            files::receive(link, |from| files::create(&path, |to| files::copy(from, to, &path)))
+        ArchiveTransfer::Receive(archive) => {
+            files::receive(link, |from| archive.create(|to| files::copy(from, to, &archive.path)))
         }
         ArchiveTransfer::Send(path) => {
             files::send(link, |to| files::copy(&mut files::open(&path)?, to, &path))

@@ -19,6 +19,7 @@ use super::Worker;
 use super::archives::OpenArchive;
 use super::places::TRANSFERS;
 use crate::error::with_cleanup;
+use crate::space::while_there_is_room;
 use crate::{ProgressMeter, Result, UnknownFiles, archive, blocking, failed};
 
 /// The containers on which a step acts.
@@ -141,9 +142,9 @@ impl Worker {
         }
         meter.begin("trying the service", 0);
         let work_dir = locks.first().ok_or_else(crate::error::unexpected)?.scratch_directory()?;
-        let tried =
-            Box::pin(self.0.engine.try_service(&name, &roots.into_iter().collect(), &work_dir, command))
-                .await;
+        let roots = roots.into_iter().collect();
+        let trying = self.0.engine.try_service(&name, &roots, &work_dir, command);
+        let tried = Box::pin(while_there_is_room(&work_dir, trying)).await;
         let released = self.release_containers(order).await;
         with_cleanup(tried, released)?;
         Ok(size)

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::Worker;
 use crate::error::with_cleanup;
 use crate::place::DUMP;
+use crate::space::while_there_is_room;
 use crate::{IfMissing, ProgressMeter, Result, Staging, UnknownFiles, blocking, failed, files};
 
 /// Pieces of the output that wait for the disk.
@@ -115,7 +116,7 @@ impl Worker {
             settings,
             check,
         };
-        let mut loading = Box::pin(self.0.engine.load_dump(load, masters));
+        let mut loading = Box::pin(while_there_is_room(&root, self.0.engine.load_dump(load, masters)));
         let loaded = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut loading).await {
                 Ok(loaded) => break loaded,

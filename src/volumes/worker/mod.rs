@@ -12,6 +12,7 @@ mod connections;
 #[cfg(feature = "docker")]
 mod containers;
 mod copies;
+mod drives;
 #[cfg(feature = "docker")]
 mod dumps;
 mod hooks;

@@ -14,6 +14,7 @@ use mesita_base::id::Role;
 use mesita_os::files::{passable_directory, private_directory};
 
 use super::Worker;
+use super::drives::NewArchive;
 use crate::{IfMissing, Place, Result, failed};
 
 /// Directories in the work directory of an agent.
@@ -97,6 +98,13 @@ impl Worker {
             _ => self.directory(agent_id, BACKUPS)?,
         };
         Ok(directory.join(checked_name(&file.name)?))
+    }
+
+    /// The same for an archive that is yet to be written.
+    pub(super) fn new_archive(&self, agent_id: &str, file: &BackupFile) -> Result<NewArchive> {
+        let is_elsewhere = matches!(file.store, BackupStore::Node { directory: Some(_), .. });
+        let records = is_elsewhere.then(|| self.spool(agent_id)).transpose()?;
+        Ok(NewArchive { path: self.archive_path(agent_id, file)?, records })
     }
 }
 

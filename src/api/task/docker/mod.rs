@@ -16,7 +16,7 @@ mod render;
 mod spelled;
 
 pub use devices::{Device, DiskLimit, Gpus, is_cdi_name};
-pub use mount::{BindOptions, Mount, MountSource, Propagation, Recursion, is_data_path};
+pub use mount::{BindOptions, Mount, MountSource, Propagation, Recursion, bound_folder, is_data_path};
 pub use network::{MESOS_BRIDGE, NetworkEndpoint, PublishedPort, is_protocol};
 pub use other_container::OtherContainer;
 pub use parameter::{ENGINE_LOG_DRIVERS, Parameter, stop_timeout};

@@ -19,6 +19,13 @@ pub fn is_data_path(path: &Path) -> bool {
     !is_socket && !KERNEL_PATHS.iter().any(|kernel| path.starts_with(kernel))
 }
 
+/// The host folder to which these options of the `local` driver bind a volume.
+#[must_use]
+pub fn bound_folder(options: &BTreeMap<String, String>) -> Option<&Path> {
+    let is_bound = options.get("o")?.split(',').any(|option| matches!(option.trim(), "bind" | "rbind"));
+    options.get("device").filter(|_| is_bound).map(Path::new)
+}
+
 /// A volume, an image or a temporary file system in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {

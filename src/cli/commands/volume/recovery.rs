@@ -15,7 +15,7 @@ use crate::output::{Printer, Report, Table, ago, now};
 
 /// Most restores that wait for their services at the same time. The cluster allows 16 transfers.
 const MAX_STARTING: usize = 12;
-/// Most older backups that are tried for a volume. If so many fail, the cause is hardly in the archives.
+/// Most older backups of a volume that are tried in each store. If so many fail, the whole store is probably lost.
 const MAX_FALLBACKS: usize = 5;
 
 pub(super) async fn restore_lost(
@@ -148,7 +148,14 @@ fn older_backups<'a>(all: &'a [Backup], out_of_reach: &[u64], planned: &PlannedR
             && !backup.is_of_earlier_volume
             && planned.volumes.iter().all(|name| backup.volumes.contains(name))
     };
-    all.iter().rev().filter(fits).take(MAX_FALLBACKS).collect()
+    let mut chosen: Vec<&Backup> = Vec::new();
+    for backup in all.iter().rev().filter(fits) {
+        let in_same_store = chosen.iter().filter(|other| other.file.store.is_same(&backup.file.store));
+        if in_same_store.count() < MAX_FALLBACKS {
+            chosen.push(backup);
+        }
+    }
+    chosen
 }
 
 /// Begins a restore, and waits until its data is in place or it has failed.
@@ -213,10 +220,15 @@ mod tests {
                 "isOfOldCopy": number == 9, "isOfEarlierVolume": number == 7,
             })
         };
-        let all: Vec<Backup> = serde_json::from_value((1..=12).map(backup).collect()).expect("backups");
+        let mut all: Vec<Backup> = serde_json::from_value((1..=12).map(backup).collect()).expect("backups");
         let planned =
             json!({ "volumes": ["data", "log"], "backup": 11, "time": time, "node": "two", "agentId": "S2" });
-        let older = older_backups(&all, &[6], &serde_json::from_value(planned).expect("a plan"));
-        assert_eq!(Vec::from_iter(older.iter().map(|backup| backup.number)), [8, 5, 4, 3, 2]);
+        let planned = serde_json::from_value(planned).expect("a plan");
+        let older =
+            |all: &[Backup]| Vec::from_iter(older_backups(all, &[6], &planned).iter().map(|one| one.number));
+        assert_eq!(older(&all), [8, 5, 4, 3, 2]);
+        let elsewhere = json!({ "node": { "node": "three", "agentId": "S3", "directory": null } });
+        all[0].file.store = serde_json::from_value(elsewhere).expect("a store");
+        assert_eq!(older(&all), [8, 5, 4, 3, 2, 1], "a lost store does not use up the attempts of another");
     }
 }

@@ -17,7 +17,7 @@ pub use ingress::IngressRule;
 pub use mesita_api::docker::{Propagation, Recursion};
 use mesita_api::task_labels::AddressRange;
 pub use mesita_api::task_labels::SelinuxLabel;
-pub use mount::{BindMount, FileMount, Mount, MountSource, VolumesFrom};
+pub use mount::{BindMount, FileMount, FolderRules, Mount, MountSource, VolumesFrom};
 pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Protocol, ServiceNetwork};
 pub use resources::{Device, DeviceCount, DeviceRequest, Resources, Security, SharedNamespace, Ulimit};
 pub(in crate::reader) use service::KeyPositions;
@@ -113,6 +113,14 @@ pub struct Volume {
     pub driver_options: BTreeMap<String, String>,
     /// Labels of the volume.
     pub labels: BTreeMap<String, String>,
+}
+
+impl Volume {
+    /// The host folder that has the volume's data, if its options bind it to one.
+    #[must_use]
+    pub fn bound_folder(&self) -> Option<&std::path::Path> {
+        mesita_api::docker::bound_folder(&self.driver_options)
+    }
 }
 
 /// A secret that services can mount.

@@ -66,6 +66,17 @@ pub struct BindMount {
     pub selinux: Option<SelinuxLabel>,
 }
 
+/// `x-mesita.folders` of a service: who else may use the host folders that it writes to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FolderRules {
+    /// The container paths of folders that a test replaces with volumes.
+    pub private_in_tests: Vec<String>,
+    /// The container paths of folders that a test uses as they are.
+    pub shared_in_tests: Vec<String>,
+    /// The other projects that may write to the same folders.
+    pub shared_with: Vec<String>,
+}
+
 /// An entry of `volumes_from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumesFrom {

@@ -10,7 +10,7 @@ use mesita_api::marathon::Check;
 use mesita_api::replicas::Replica;
 
 use super::{
-    Build, FileMount, IngressRule, Mount, NetworkMode, Networking, Resources, Rollout, Security,
+    Build, FileMount, FolderRules, IngressRule, Mount, NetworkMode, Networking, Resources, Rollout, Security,
     ServiceNetwork, VolumesFrom,
 };
 use crate::reader::problem::Position;
@@ -44,6 +44,8 @@ pub struct Service {
     pub replica: Option<Replica>,
     /// The check that succeeds in the primary.
     pub primary_check: Option<Check>,
+    /// Who else may use the host folders that it writes to.
+    pub folders: FolderRules,
     /// What happens when the container exits.
     pub restart: Restart,
     /// Where the containers run, and how they are replaced.

@@ -117,7 +117,7 @@ pub(super) fn volume(key: &str, project: &str, fields: &mut Fields<'_>) -> Volum
     let driver = fields.text("driver");
     let mut driver_options = fields.text_pairs("driver_opts");
     // A volume that is a folder of the host. The engine knows no relative paths.
-    if driver_options.get("o").is_some_and(|options| options.split(',').any(|option| option == "bind"))
+    if mesita_api::docker::bound_folder(&driver_options).is_some()
         && let Some(device) = driver_options.get_mut("device")
     {
         *device = fields.cursor.node.at.path(device).to_string_lossy().into_owned();

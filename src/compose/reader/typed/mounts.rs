@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use mesita_api::docker::is_name;
+
 use super::references::References;
 use crate::reader::cursor::{Cursor, Fields};
-use crate::reader::model::{BindMount, FileMount, Mount, MountSource, Propagation, Recursion, SelinuxLabel};
+use crate::reader::model::{
+    BindMount, FileMount, FolderRules, Mount, MountSource, Propagation, Recursion, SelinuxLabel,
+};
 use crate::reader::node::Node;
 use crate::reader::problem::{Definition, ProblemKind, WarningKind};
 use crate::reader::{not_honoured, short_syntax, units};
@@ -58,6 +62,32 @@ pub(super) fn tmpfs(list: &Cursor<'_>) -> Vec<Mount> {
         })
     };
     list.items().iter().filter_map(mount).collect()
+}
+
+/// Reads `x-mesita.folders` of a service with these mounts.
+pub(super) fn folder_rules(fields: &mut Fields<'_>, mounts: &[Mount]) -> FolderRules {
+    let mut listed = Vec::new();
+    let mut targets = |key| {
+        let mut targets = Vec::new();
+        for entry in fields.or_empty(key, Cursor::one_or_more) {
+            let Some(target) = entry.text().map(|text| clean(&text)) else { continue };
+            if mounts.iter().all(|mount| mount.target != target) {
+                entry.invalid("the container path of one of the service's volumes");
+            } else if listed.contains(&target) {
+                entry.invalid("a path that is listed only once");
+            }
+            listed.push(target.clone());
+            targets.push(target);
+        }
+        targets
+    };
+    let private_in_tests = targets("private_in_tests");
+    let shared_in_tests = targets("shared_in_tests");
+    let projects = fields.or_empty("shared_with", Cursor::one_or_more);
+    let name = |text: &str| is_name(text).then(|| text.to_owned());
+    let shared_with =
+        projects.iter().filter_map(|entry| entry.parsed("the name of a project", name)).collect();
+    FolderRules { private_in_tests, shared_in_tests, shared_with }
 }
 
 /// The path at which an entry of `volumes` is mounted, for merging.
@@ -148,6 +178,9 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     let kind = fields.required("type").and_then(|cursor| cursor.choice(&kinds));
     let target = fields.required("target").and_then(|cursor| container_path(&cursor, &cursor.text()?));
     let is_read_only = fields.flag("read_only");
+    if let Some(cursor) = fields.get("x-mesita") {
+        cursor.has_no_effect("only a named volume has backups; move the folder into one");
+    }
     fields.read("consistency", |cursor| cursor.choice(&CONSISTENCIES));
     let bind = fields.mapping("bind", bind_options);
     let volume = fields.mapping("volume", |fields| {

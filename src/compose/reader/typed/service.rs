@@ -66,6 +66,7 @@ pub(super) fn service(
         has_templates: false,
         replica: None,
         primary_check: None,
+        folders: Default::default(),
         watch: watch(fields),
     };
     fields.get("extends");
@@ -98,6 +99,8 @@ fn read_extensions(fields: &mut Fields<'_>, service: &mut Service) {
     service.ingress = fields.or_empty("ingress", ingress::rules);
     service.schedule = fields.read("schedule", schedule::schedule);
     service.rollout.policy.autoscale = fields.read("autoscale", super::autoscale::autoscale);
+    service.folders =
+        fields.mapping("folders", |fields| mounts::folder_rules(fields, &service.mounts)).unwrap_or_default();
     super::replicas::read(fields, service);
 }
 

@@ -125,7 +125,7 @@ pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> R
             kill::kill(context, &selector, path_names_task, mode)?
         }
         Request::Pods(request) => pods::answer(request, context)?,
-        Request::Projects(request) => super::projects::answer(request, context)?,
+        Request::Projects(request) => super::projects::answer(request, &Default::default(), context)?,
         Request::Jobs(request) => super::jobs::answer(request, context)?,
         Request::Operations(request) => super::operations::answer(&request, None, context)?,
         Request::ForgetVolume { name } => volumes::forget(context, &name)?.into(),

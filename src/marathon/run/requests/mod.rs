@@ -18,7 +18,7 @@ pub(super) mod operations;
 mod pod_status;
 mod pods;
 mod project_scope;
-mod projects;
+pub(super) mod projects;
 mod queue;
 mod read;
 mod secrets;

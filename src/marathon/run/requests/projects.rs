@@ -4,7 +4,7 @@ use mesita_api::archives::pin_of;
 use mesita_api::marathon::{App, Done, MarathonError};
 use mesita_api::projects::{ProjectChange, ProjectRequest, Recreate};
 use mesita_base::limits;
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, RealPaths};
 use mesita_messages::release_plan::PlannedReceipt;
 use mesita_messages::{Document, TypedResponse};
 use mesita_registry::core::{RECORDS_PROJECTS, TAKES_LARGE_RELEASES};
@@ -18,7 +18,11 @@ use crate::core::{Input, PlannedRelease};
 /// Masters before [`TAKES_LARGE_RELEASES`] accept Raft messages of 8 MiB, and a release has each definition twice.
 const MAX_RELEASE_BYTES_OF_OLDER_MASTERS: usize = 3_900 << 10;
 
-pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Result<Answer, MarathonError> {
+pub(in crate::run) fn answer(
+    request: ProjectRequest,
+    paths: &RealPaths,
+    context: RequestContext<'_>,
+) -> Result<Answer, MarathonError> {
     let (view, now) = (context.core.view(), context.now.mono);
     if context.registry.version() < RECORDS_PROJECTS {
         let problem = "not every master knows projects yet; upgrade all masters first";
@@ -50,6 +54,7 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Re
             let deployed_group = has_several_services.then(|| project_group(&name));
             let PlannedRelease { plan, mut receipt, services } = plan(&name, *change, &author, context)?;
             check_size(&name, &plan, context.registry.version())?;
+            receipt.warnings.extend(context.core.check_folders(context.state, &name, &plan, paths)?);
             if has_several_services {
                 receipt.warnings.extend(context.core.isolated_nodes_warning());
             }

@@ -8,6 +8,7 @@ mod contention;
 mod copies;
 mod declared_backups;
 mod dumps;
+mod folder_owners;
 mod inputs;
 mod jobs;
 mod operations;
