@@ -89,7 +89,8 @@ pub fn replacement_of_all<'a>(
     new: &'a AppSpec,
     surroundings: impl Fn(&AppSpec) -> Surroundings,
 ) -> Option<Replacement> {
-    let (mut running, mut stopping) = (BTreeMap::new(), BTreeMap::new());
+    let mut running = BTreeMap::new();
+    let mut stopping = BTreeMap::new();
     for instance in old {
         let versions = if instance.is_stopping { &mut stopping } else { &mut running };
         versions.insert(instance.version_ns, instance.app.unwrap_or(new));

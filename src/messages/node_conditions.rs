@@ -195,7 +195,8 @@ impl NodeCondition {
     /// The condition, its details and the remedy in one line.
     #[must_use]
     pub fn warning(&self) -> String {
-        let (what, remedy) = (self.condition.describe(&self.node), self.condition.remedy());
+        let what = self.condition.describe(&self.node);
+        let remedy = self.condition.remedy();
         format!("{what} ({}), so it gets no new containers; {remedy}", self.details)
     }
 }

@@ -58,7 +58,8 @@ impl EventRecords {
 
     /// Returns the event if it is not part of a burst, so that the caller records it at once.
     fn add_to_batch(&self, event: Event) -> Option<Event> {
-        let (mut commands, now) = (self.commands(), self.clock.now().mono);
+        let mut commands = self.commands();
+        let now = self.clock.now().mono;
         let previous = commands.last.replace(now);
         if commands.batch.is_empty() {
             if previous.is_none_or(|previous| now.since(previous) >= BATCH_INTERVAL) {

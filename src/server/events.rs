@@ -118,12 +118,15 @@ async fn record(State(api): Api, request: Request, next: Next) -> Response<Body>
         return next.run(request).await;
     }
     let (parts, body) = request.into_parts();
-    let (method, uri) = (parts.method.clone(), parts.uri.clone());
-    let (by, address) = (Caller::of(&parts.extensions).principal, address_of(&parts));
+    let method = parts.method.clone();
+    let uri = parts.uri.clone();
+    let by = Caller::of(&parts.extensions).principal;
+    let address = address_of(&parts);
     let response = next.run(Request::from_parts(parts, body)).await;
     let call = response.extensions().get::<ChangingCall>().map(|call| call.0);
     if response.status().is_success() && (call.is_some() || is_change(&method, &uri)) {
-        let (action, path) = (call.unwrap_or_else(|| method.as_str()), uri.path());
+        let action = call.unwrap_or_else(|| method.as_str());
+        let path = uri.path();
         let message = format!("{action} {path} from {address}");
         api.record_command(Event { by, ..Event::new(EventKind::Command, action, path, message) }).await;
     }

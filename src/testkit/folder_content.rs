@@ -18,7 +18,7 @@ const MAX_DEPTH: usize = 3;
 
 /// What is at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Content {
+pub(super) enum PathContent {
     /// Nothing, or a folder with only placeholders.
     Empty,
     /// The folder of a database. One that the user may not read counts, because only a container can have made it so.
@@ -34,38 +34,38 @@ pub(super) enum Content {
 pub(super) struct HostPath {
     /// Without symbolic links.
     pub(super) real: PathBuf,
-    pub(super) content: Content,
+    pub(super) content: PathContent,
 }
 
 /// Looks at a path. Blocks.
 pub(super) fn examine(path: &Path) -> HostPath {
     let real = mesita_os::files::real_path(path);
     let content = match fs::metadata(&real) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Content::Empty,
-        _ if !is_data_path(path) || !is_data_path(&real) => Content::NoData,
-        Ok(found) if found.is_file() && is_database_file(&real) => Content::DatabaseFile,
-        Ok(found) if !found.is_dir() => Content::NoData,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => PathContent::Empty,
+        _ if !is_data_path(path) || !is_data_path(&real) => PathContent::NoData,
+        Ok(found) if found.is_file() && is_database_file(&real) => PathContent::DatabaseFile,
+        Ok(found) if !found.is_dir() => PathContent::NoData,
         _ => folder_content(&real, MAX_DEPTH),
     };
     HostPath { real, content }
 }
 
 /// A folder is a database if a server has marked it, or if it holds nothing but databases.
-fn folder_content(folder: &Path, depth: usize) -> Content {
+fn folder_content(folder: &Path, depth: usize) -> PathContent {
     if SERVER_FILES.iter().any(|name| folder.join(name).exists()) {
-        return Content::Database;
+        return PathContent::Database;
     }
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Content::Database,
-        Err(_) => return Content::OtherFolder,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return PathContent::Database,
+        Err(_) => return PathContent::OtherFolder,
     };
-    let mut content = Content::Empty;
+    let mut content = PathContent::Empty;
     for entry in entries {
         match entry {
             Ok(entry) if PLACEHOLDERS.iter().any(|name| entry.file_name() == *name) => {}
-            Ok(entry) if is_database(&entry, depth) => content = Content::Database,
-            _ => return Content::OtherFolder,
+            Ok(entry) if is_database(&entry, depth) => content = PathContent::Database,
+            _ => return PathContent::OtherFolder,
         }
     }
     content
@@ -74,7 +74,7 @@ fn folder_content(folder: &Path, depth: usize) -> Content {
 fn is_database(entry: &DirEntry, depth: usize) -> bool {
     match entry.file_type() {
         Ok(kind) if kind.is_dir() => {
-            depth > 0 && folder_content(&entry.path(), depth - 1) == Content::Database
+            depth > 0 && folder_content(&entry.path(), depth - 1) == PathContent::Database
         }
         Ok(kind) => kind.is_file() && is_database_file(&entry.path()),
         Err(_) => false,
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     /// The content of a folder with these files. Those that end in `.db` are SQLite databases.
-    fn content_of(files: &[&str], mounted: &str) -> Content {
+    fn content_of(files: &[&str], mounted: &str) -> PathContent {
         let folder = tempfile::tempdir().expect("a folder");
         for name in files {
             let path = folder.path().join(name);
@@ -106,16 +106,16 @@ mod tests {
 
     #[test]
     fn the_folders_of_databases_are_told_from_source_code() {
-        let cases: [(&[&str], Content); 9] = [
-            (&[], Content::Empty),
-            (&[".gitkeep"], Content::Empty),
-            (&["PG_VERSION", "postgresql.conf"], Content::Database),
-            (&[".gitignore", "18/docker/PG_VERSION", "18/docker/base/1"], Content::Database),
-            (&["dump.rdb"], Content::Database),
-            (&["shop.db", "shop.db-wal"], Content::Database),
-            (&["app.py", "dump.rdb", "shop.db"], Content::OtherFolder),
-            (&["app.py", "pgdata/PG_VERSION"], Content::OtherFolder),
-            (&["junit.xml"], Content::OtherFolder),
+        let cases: [(&[&str], PathContent); 9] = [
+            (&[], PathContent::Empty),
+            (&[".gitkeep"], PathContent::Empty),
+            (&["PG_VERSION", "postgresql.conf"], PathContent::Database),
+            (&[".gitignore", "18/docker/PG_VERSION", "18/docker/base/1"], PathContent::Database),
+            (&["dump.rdb"], PathContent::Database),
+            (&["shop.db", "shop.db-wal"], PathContent::Database),
+            (&["app.py", "dump.rdb", "shop.db"], PathContent::OtherFolder),
+            (&["app.py", "pgdata/PG_VERSION"], PathContent::OtherFolder),
+            (&["junit.xml"], PathContent::OtherFolder),
         ];
         for (files, wanted) in cases {
             assert_eq!(content_of(files, ""), wanted, "{files:?}");
@@ -125,8 +125,14 @@ mod tests {
     #[test]
     fn of_single_files_only_a_database_is_data() {
         let files = ["shop.db", "nginx.conf"];
-        assert_eq!(files.map(|name| content_of(&files, name)), [Content::DatabaseFile, Content::NoData]);
-        assert_eq!(content_of(&files, "missing/below"), Content::Empty);
-        assert_eq!(["/dev/null", "/dev"].map(|path| examine(Path::new(path)).content), [Content::NoData; 2]);
+        assert_eq!(
+            files.map(|name| content_of(&files, name)),
+            [PathContent::DatabaseFile, PathContent::NoData]
+        );
+        assert_eq!(content_of(&files, "missing/below"), PathContent::Empty);
+        assert_eq!(
+            ["/dev/null", "/dev"].map(|path| examine(Path::new(path)).content),
+            [PathContent::NoData; 2]
+        );
     }
 }

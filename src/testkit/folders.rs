@@ -13,14 +13,14 @@ use mesita_compose::reader::model::{Mount, MountSource, Service, Volume};
 use mesita_project::compose_apps::image_facts;
 
 use super::error::ProjectError;
-use super::folder_content::{Content, HostPath, examine};
+use super::folder_content::{HostPath, PathContent, examine};
 
 /// What is at the host paths of a project, by the paths as its files name them.
 type HostPaths = BTreeMap<PathBuf, HostPath>;
 
 /// Why a test gets a volume instead of a folder. Of several reasons, the last one counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Reason {
+enum ReplacementCause {
     Empty,
     Data,
     Listed,
@@ -42,16 +42,21 @@ impl FolderMount<'_> {
         !self.mount.is_read_only && !self.service.folders.shared_in_tests.contains(&self.mount.target)
     }
 
-    fn reason(&self, host: &HostPath, image: Option<&ImageFacts>, project_folder: &Path) -> Option<Reason> {
+    fn reason(
+        &self,
+        host: &HostPath,
+        image: Option<&ImageFacts>,
+        project_folder: &Path,
+    ) -> Option<ReplacementCause> {
         let target = &self.mount.target;
         if self.service.folders.private_in_tests.contains(target) {
-            return Some(Reason::Listed);
+            return Some(ReplacementCause::Listed);
         }
         // The engine cannot bind a volume to a missing folder, not even for reading.
-        if host.content == Content::Empty
+        if host.content == PathContent::Empty
             && (self.is_in_question() || self.volume.is_some() && self.mount.is_read_only)
         {
-            return Some(Reason::Empty);
+            return Some(ReplacementCause::Empty);
         }
         let mut declared = image.into_iter().flat_map(|image| &image.volumes);
         // Some images declare a volume where developers mount their whole project.
@@ -59,11 +64,11 @@ impl FolderMount<'_> {
             && !project_folder.starts_with(self.path);
         let has_backup = self.volume.is_some_and(|volume| !volume.backups.is_empty());
         let is_data = match host.content {
-            Content::Database | Content::DatabaseFile => true,
-            Content::OtherFolder => is_at_volume || has_backup,
-            Content::Empty | Content::NoData => false,
+            PathContent::Database | PathContent::DatabaseFile => true,
+            PathContent::OtherFolder => is_at_volume || has_backup,
+            PathContent::Empty | PathContent::NoData => false,
         };
-        (is_data && self.is_in_question()).then_some(Reason::Data)
+        (is_data && self.is_in_question()).then_some(ReplacementCause::Data)
     }
 }
 
@@ -115,7 +120,7 @@ pub(super) async fn isolate_folders(
     let paths: HostPaths =
         tokio::task::spawn_blocking(examine_all).await.map_err(ProjectError::of_request)?;
     let mut undecided = all_folder_mounts(project);
-    undecided.retain(|one| one.is_in_question() && paths[one.path].content == Content::OtherFolder);
+    undecided.retain(|one| one.is_in_question() && paths[one.path].content == PathContent::OtherFolder);
     let mut asked = project.clone();
     for services in [&mut asked.services, &mut asked.disabled_services] {
         services.retain(|name, _| undecided.iter().any(|one| one.name == name));
@@ -138,9 +143,9 @@ fn private_folders(
     project: &Project,
     paths: &HostPaths,
     images: &BTreeMap<String, ImageFacts>,
-) -> BTreeMap<PathBuf, Reason> {
+) -> BTreeMap<PathBuf, ReplacementCause> {
     let mounts = all_folder_mounts(project);
-    let mut private: BTreeMap<PathBuf, Reason> = BTreeMap::new();
+    let mut private: BTreeMap<PathBuf, ReplacementCause> = BTreeMap::new();
     for one in &mounts {
         let host = &paths[one.path];
         if let Some(reason) = one.reason(host, images.get(one.name), &project.folder) {
@@ -150,8 +155,8 @@ fn private_folders(
     }
     for one in mounts.iter().filter(|one| one.is_in_question()) {
         let HostPath { real, content } = &paths[one.path];
-        if *content == Content::OtherFolder && real.ancestors().any(|above| private.contains_key(above)) {
-            private.entry(real.clone()).or_insert(Reason::Data);
+        if *content == PathContent::OtherFolder && real.ancestors().any(|above| private.contains_key(above)) {
+            private.entry(real.clone()).or_insert(ReplacementCause::Data);
         }
     }
     private
@@ -161,14 +166,16 @@ fn private_folders(
 fn folder_warnings(
     project: &Project,
     paths: &HostPaths,
-    private: &BTreeMap<PathBuf, Reason>,
+    private: &BTreeMap<PathBuf, ReplacementCause>,
 ) -> Result<Vec<String>, ProjectError> {
     let mut warnings = Vec::new();
     let mut named = BTreeSet::new();
     for one in folder_mounts(project, &project.services) {
         let HostPath { real, content } = &paths[one.path];
-        let (name, target, path) = (one.name, &one.mount.target, one.path.display());
-        let is_file = matches!(content, Content::DatabaseFile | Content::NoData);
+        let name = one.name;
+        let target = &one.mount.target;
+        let path = one.path.display();
+        let is_file = matches!(content, PathContent::DatabaseFile | PathContent::NoData);
         let warning = match private.get(real) {
             Some(_) if is_file && one.is_in_question() => {
                 return Err(ProjectError::Definition(format!(
@@ -176,12 +183,16 @@ fn folder_warnings(
                 )));
             }
             _ if is_file => continue,
-            Some(Reason::Empty) => format!("the test gets a volume instead of the empty folder {path}"),
-            Some(Reason::Data) => format!("the test gets an empty volume instead of the data in {path}"),
+            Some(ReplacementCause::Empty) => {
+                format!("the test gets a volume instead of the empty folder {path}")
+            }
+            Some(ReplacementCause::Data) => {
+                format!("the test gets an empty volume instead of the data in {path}")
+            }
             None if one.is_in_question() => format!(
                 "the test shares the folder {path}, and {name} can write to it; list {target} in x-mesita.folders.private_in_tests of {name} for a volume instead, or in shared_in_tests to end this warning"
             ),
-            Some(Reason::Listed) | None => continue,
+            Some(ReplacementCause::Listed) | None => continue,
         };
         if named.insert(real) {
             warnings.push(warning);
@@ -202,7 +213,7 @@ fn replace_folders(
         let Some((path, bound)) = source_of(mount, &project.volumes) else { continue };
         let HostPath { real, content } = &paths[path];
         let Some(reason) = private.get(real) else { continue };
-        if matches!(content, Content::DatabaseFile | Content::NoData) {
+        if matches!(content, PathContent::DatabaseFile | PathContent::NoData) {
             continue;
         }
         let key = format!("folder-{:08x}", crc32c::crc32c(real.as_os_str().as_encoded_bytes()));
@@ -220,7 +231,7 @@ fn replace_folders(
             *name = Some(key);
         } else {
             // An empty folder hides the files of the image. A volume for data needs the owner that the image gives it.
-            let no_copy = *reason == Reason::Empty;
+            let no_copy = *reason == ReplacementCause::Empty;
             mount.source =
                 MountSource::Volume { name: Some(key), no_copy, subpath: None, labels: BTreeMap::new() };
         }
@@ -240,11 +251,11 @@ mod tests {
         let host = |path: &Path| {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let content = match name {
-                "empty" => Content::Empty,
-                "pg" => Content::Database,
-                "shop.db" => Content::DatabaseFile,
-                "a.conf" => Content::NoData,
-                _ => Content::OtherFolder,
+                "empty" => PathContent::Empty,
+                "pg" => PathContent::Database,
+                "shop.db" => PathContent::DatabaseFile,
+                "a.conf" => PathContent::NoData,
+                _ => PathContent::OtherFolder,
             };
             HostPath { real: path.with_file_name(name.replace("link", "rows")), content }
         };

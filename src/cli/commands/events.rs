@@ -43,7 +43,8 @@ pub(crate) struct Events {
 /// Prints events until an interrupt.
 pub(crate) async fn events(arguments: Events, target: &Target, printer: Printer) -> Result<Exit> {
     let time = |text: &Option<String>| text.as_deref().map(|text| since::parse(text, now())).transpose();
-    let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
+    let since = time(&arguments.since)?;
+    let until = time(&arguments.until)?;
     let services = MarathonClient::new(target)?;
     let only: Option<BTreeSet<String>> = if arguments.services.is_empty() {
         None

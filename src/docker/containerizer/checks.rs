@@ -24,7 +24,8 @@ impl Shared {
         let Some(running) = self.running(container_id) else {
             return ProbeResult::Failed("the container does not run".to_owned());
         };
-        let (name, target) = (self.engine_name(container_id), &running.probe_target);
+        let name = self.engine_name(container_id);
+        let target = &running.probe_target;
         let needs_engine = target.needs_engine_for(what);
         if needs_engine && self.health.has_outage() {
             return ProbeResult::NotRun;

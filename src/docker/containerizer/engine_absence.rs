@@ -56,7 +56,8 @@ impl Shared {
         let mut obstacles =
             known.filter(|(condition, _)| self.config.is_node || !condition.is_engine_outage());
         if let Some((condition, details)) = obstacles.next() {
-            let (what, remedy) = (condition.describe("this node"), condition.remedy());
+            let what = condition.describe("this node");
+            let remedy = condition.remedy();
             return Err(LaunchFailure::Engine(format!("{what} ({details}); {remedy}")));
         }
         // A machine on which no engine ever answered probably has none.
@@ -267,7 +268,7 @@ mod tests {
         assert!(!watch.note_absence(true, at(100)));
         assert!(!watch.note_absence(true, at(219)), "the engine may come back");
         assert!(!watch.note_absence(false, at(220)), "the process runs");
-        assert!(!watch.note_absence(true, at(221)), "the time begins anew");
+        assert!(!watch.note_absence(true, at(221)), "the timer restarts");
         assert!(watch.note_absence(true, at(341)));
     }
 

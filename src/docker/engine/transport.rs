@@ -159,7 +159,8 @@ impl Transport {
             return ConnectError::Exhausted(exhaustion);
         }
         let is_denied = reason.kind() == io::ErrorKind::PermissionDenied;
-        let (place, hangs) = (self.endpoint.describe(), is_hang(reason));
+        let place = self.endpoint.describe();
+        let hangs = is_hang(reason);
         let reason = reason.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         let remedy = match self.endpoint.route {
             Route::Socket(_) if hangs => return ConnectError::Unresponsive { place, reason },
@@ -215,7 +216,8 @@ impl Transport {
                 Ok::<_, bollard::errors::Error>(response)
             }
         };
-        let (address, timeout) = (Some("http://docker"), RESPONSE_TIMEOUT.as_secs());
+        let address = Some("http://docker");
+        let timeout = RESPONSE_TIMEOUT.as_secs();
         bollard::Docker::connect_with_custom_transport(send, address, timeout, bollard::API_DEFAULT_VERSION)
             .map_err(|error| ConnectError::Client(Box::new(error)))
     }

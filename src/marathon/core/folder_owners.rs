@@ -131,7 +131,8 @@ impl Services {
             let agents = self.nodes.agents().filter(|agent| violated_constraint(agent, &app).is_none());
             Vec::from_iter(agents.map(|agent| agent.info.hostname.as_str()))
         };
-        let (one, other) = (hosts(one), hosts(other));
+        let one = hosts(one);
+        let other = hosts(other);
         // An app without a machine may get any that joins.
         one.is_empty() || other.is_empty() || one.iter().any(|host| other.contains(host))
     }

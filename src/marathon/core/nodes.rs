@@ -130,7 +130,9 @@ impl Services {
     }
 
     pub(super) fn change_agents(&mut self, changes: Vec<(String, Option<KnownAgent>)>) {
-        let (mut has_changed, mut is_drain_changed, mut are_conditions_changed) = (false, false, false);
+        let mut has_changed = false;
+        let mut is_drain_changed = false;
+        let mut are_conditions_changed = false;
         for (id, agent) in changes {
             if self.nodes.get(&id) == agent.as_ref() {
                 continue;

@@ -354,7 +354,8 @@ impl State {
             return Err(Refusal::AgentExists(id));
         }
         self.refuse_removed_node(node)?;
-        let (deactivation, conditions) = (None, Conditions::default());
+        let deactivation = None;
+        let conditions = Conditions::default();
         let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation, conditions };
         self.agents.insert(id, entry);
         Ok(())

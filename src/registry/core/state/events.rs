@@ -107,7 +107,8 @@ fn start_event(new: &NewRelease) -> Event {
 }
 
 fn condition_events(entry: &AgentEntry, new: &Conditions) -> Vec<Event> {
-    let (node, old) = (machine_name(&entry.info), &entry.conditions.present);
+    let node = machine_name(&entry.info);
+    let old = &entry.conditions.present;
     let event = |action: &str, subject: &str, message: String| Event {
         node: Some(node.to_owned()),
         ..Event::new(EventKind::Condition, action, subject, message)
