@@ -74,7 +74,7 @@ shop="$hosts psql openssl image=postgres:15 image=python:3.11"
 check recipes "$hosts image=postgres:15 image=mariadb:10.11 image=redis:7 image=sqlite:local" scripts/labs/recipes.sh
 check production "$shop" scripts/labs/production.sh
 check disaster-three-machines "$shop weed age zstd" scripts/disaster.sh
-for variant in one-machine new-password; do
+for variant in one-machine new-password bind-mount; do
     check "disaster-$variant" "$shop weed age zstd" "scripts/disaster.sh --$variant"
 done
 check returning-hosts "$hosts image=busybox" scripts/labs/returning-hosts.sh

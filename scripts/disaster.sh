@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# disaster.sh [--one-machine] [--new-password]
+# disaster.sh [--one-machine] [--new-password] [--bind-mount]
 #
 # Runs a shop with PostgreSQL, uploads, a secret, a built image and HTTPS on three hosts, and backs it up to SeaweedFS while a client
 # writes. Then it erases the hosts and the project's folder, and brings the shop back on three new hosts with the five commands of
@@ -8,6 +8,7 @@
 #
 #   --one-machine   has one host before the loss, and one after it
 #   --new-password  changes the password of the database after its last dump; only the new one may work after the restore
+#   --bind-mount    keeps the uploads in a folder of the host instead of a volume
 #
 # Needs root, weed, age, zstd, psql, jq, openssl, and Docker with the images postgres:15 and python:3.11. KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail
@@ -15,11 +16,13 @@ cd "$(dirname "$0")/.."
 old_hosts=(one two three)
 new_hosts=(four five six)
 changes_password=false
+files=(compose backed-up recipe)
 for flag in "$@"; do
     case $flag in
     --one-machine) old_hosts=(one) new_hosts=(four) ;;
     --new-password) changes_password=true ;;
-    *) echo "usage: $0 [--one-machine] [--new-password]" >&2; exit 2 ;;
+    --bind-mount) files+=(bind-mount) ;;
+    *) echo "usage: $0 [--one-machine] [--new-password] [--bind-mount]" >&2; exit 2 ;;
     esac
 done
 work=$(mktemp -d)
@@ -53,6 +56,7 @@ join() { MESITA_JOIN_TOKEN=$token start_node "$1" --join "${address[$desk]}:5052
 add_hosts() {
     for host in "$@"; do
         add_host "$host"
+        printf '[docker]\nhost_paths = ["%s"]\n' "$work/project/uploads" >>"$work/$host/.config/mesita/config.toml"
         docker save postgres:15 | on "$host" docker load --quiet >/dev/null
     done
 }
@@ -66,7 +70,8 @@ print_recipe() {
 }
 
 deploy() {
-    PASSWORD=$password S3_ENDPOINT=$endpoint mesita deploy --file=project/{compose,backed-up,recipe}.yaml \
+    local names=("${files[@]/%/.yaml}")
+    PASSWORD=$password S3_ENDPOINT=$endpoint mesita deploy "${names[@]/#/--file=project/}" \
         >"$work/deploy.log" 2>&1 || fail "$(<"$work/deploy.log")"
     wait_until "HTTPS" ask_shop "$entry"
 }
@@ -89,6 +94,7 @@ open_shop() {
     cp -R testdata/compose-stacks/orders "$work/project"
     print_recipe >"$work/project/recipe.yaml"
     deploy
+    ask_database "$password" 'CREATE ROLE reporting LOGIN; GRANT USAGE ON SCHEMA public TO reporting'
 }
 
 # `expected` gets the orders that were acknowledged before the last backups began.
@@ -172,11 +178,13 @@ recover() {
 count_missing() { sort | comm -23 "$work/expected" - | wc -l; }
 
 check_data() {
-    local rows files
+    local rows uploads
+    [ "$(ask_database "$password" "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'reporting'")" = t ] || fail "a role is missing"
     rows=$(ask_database "$password" 'SELECT id FROM orders' | count_missing)
-    files=$(mesita exec /orders/web sh -c 'grep -rh . /uploads' </dev/null | count_missing)
-    echo "$(wc -l <"$work/expected") orders before the last backups: $rows rows and $files files are missing"
-    [ "$rows" -eq 0 ] && [ "$files" -eq 0 ]
+    uploads=$(mesita exec /orders/web sh -c 'grep -rh . /uploads' </dev/null | count_missing)
+    if [ "${files[-1]}" = bind-mount ]; then uploads=$((uploads + $(grep -rh . "$work/project/uploads" | count_missing))); fi
+    echo "$(wc -l <"$work/expected") orders before the last backups: $rows rows and $uploads files are missing"
+    [ "$rows" -eq 0 ] && [ "$uploads" -eq 0 ]
 }
 
 check_old_password() {

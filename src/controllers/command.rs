@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesita_api::projects::Prune;
@@ -57,6 +58,13 @@ pub enum Command {
         cpu_agents: BTreeSet<String>,
         /// The agents whose nodes are asked for the requests of their ingresses.
         ingress_agents: BTreeSet<String>,
+    },
+    /// Ask nodes which host paths have data, and pass each answer to [`Operations::on_folders`](crate::Operations::on_folders).
+    InspectFolders {
+        /// The agents of these nodes.
+        agents: Vec<String>,
+        /// The paths.
+        paths: BTreeSet<PathBuf>,
     },
     /// Tell the operator of a problem that no request would show.
     WarnOperator(String),

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mesita_api::docker::{MountSource, Parameter, bound_folder};
+use mesita_api::jobs::SCHEDULE;
+use mesita_api::task_labels::DISPOSABLE_FOLDERS;
 
 use super::AppSpec;
 use super::coexist::{holds_data, normal};
@@ -15,6 +17,8 @@ pub struct WrittenFolder {
     pub path: PathBuf,
     /// The path in the container.
     pub target: String,
+    /// The name of the volume that is bound to the folder. `None` for a bind mount.
+    pub volume: Option<String>,
 }
 
 impl WrittenFolder {
@@ -51,15 +55,34 @@ pub fn written_folders(app: &AppSpec) -> impl Iterator<Item = WrittenFolder> {
     let volumes = app.definition.container.iter().flat_map(|container| &container.volumes);
     let binds = volumes.filter(|volume| volume.mode == "RW").filter_map(|volume| {
         let path = volume.host_path.as_deref().filter(|path| holds_data(path))?;
-        Some(WrittenFolder { path: normal(path), target: volume.container_path.clone() })
+        Some(WrittenFolder { path: normal(path), target: volume.container_path.clone(), volume: None })
     });
     binds.chain(app.parameters().filter_map(bound_volume))
 }
 
+/// The bind mounts whose data a service must not start without. A service with several instances has a folder on each of their
+/// nodes, and none of these holds its only data.
+pub fn needed_folders(app: &AppSpec) -> Vec<PathBuf> {
+    let labels = &app.definition.labels;
+    let stopped_scale = app.kept.as_ref().and_then(|kept| kept.stopped_scale);
+    let has_one_instance = stopped_scale.unwrap_or(app.definition.instances) <= 1
+        && app.deploy.autoscale.is_none()
+        && app.replica.is_none()
+        && !app.is_global;
+    if !app.is_service() || !has_one_instance || labels.contains_key(SCHEDULE) {
+        return Vec::new();
+    }
+    // With an unreadable label, no data is given up.
+    let disposable: Vec<String> =
+        labels.get(DISPOSABLE_FOLDERS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let is_needed = |folder: &WrittenFolder| folder.volume.is_none() && !disposable.contains(&folder.target);
+    written_folders(app).filter(is_needed).map(|folder| folder.path).collect()
+}
+
 fn bound_volume(parameter: &Parameter) -> Option<WrittenFolder> {
     let Parameter::Mount(mount) = parameter else { return None };
-    let MountSource::Volume { options, subpath, .. } = &mount.source else { return None };
+    let MountSource::Volume { name, options, subpath, .. } = &mount.source else { return None };
     let path = bound_folder(options)?.join(subpath.as_deref().unwrap_or_default());
     let path = path.to_str().filter(|path| !mount.read_only && holds_data(path))?;
-    Some(WrittenFolder { path: normal(path), target: mount.target.clone() })
+    Some(WrittenFolder { path: normal(path), target: mount.target.clone(), volume: name.clone() })
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use mesita_api::docker::{self, MountSource};
 use mesita_api::marathon::Parameter;
-use mesita_api::task_labels::SERVICE;
+use mesita_api::task_labels::{BIND_OPTIONS, SERVICE};
 
 use super::AppSpec;
 use super::coexist::DataMount;
@@ -61,7 +61,8 @@ impl AppSpec {
             .filter_map(move |mount| volume_of_instance(mount, number))
     }
 
-    /// The labels that the engine gives a volume of an instance when it creates it. `None` if no instance mounts it.
+    /// The labels that the engine gives a volume of an instance when it creates it, and [`BIND_OPTIONS`] for a host folder.
+    /// `None` if no instance mounts it.
     #[must_use]
     pub fn volume_labels(&self, volume: &str) -> Option<BTreeMap<String, String>> {
         let is_numbered = |name: &str| {
@@ -71,8 +72,15 @@ impl AppSpec {
         };
         let of_parameter = self.parameters().find_map(|parameter| {
             let docker::Parameter::Mount(mount) = parameter else { return None };
-            let MountSource::Volume { name: Some(name), labels, .. } = &mount.source else { return None };
-            (name == volume || labels.contains_key(SERVICE) && is_numbered(name)).then(|| labels.clone())
+            let MountSource::Volume { name: Some(name), labels, options, .. } = &mount.source else {
+                return None;
+            };
+            let is_wanted = name == volume || labels.contains_key(SERVICE) && is_numbered(name);
+            let mut labels = is_wanted.then(|| labels.clone())?;
+            if docker::bound_folder(options).is_some() {
+                labels.insert(BIND_OPTIONS.to_owned(), serde_json::json!(options).to_string());
+            }
+            Some(labels)
         });
         of_parameter.or_else(|| self.volumes().any(|name| name == volume).then(BTreeMap::new))
     }

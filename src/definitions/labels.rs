@@ -16,8 +16,10 @@ use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
 use super::ids;
 
 /// The labels that no container depends on. A release that changes only these keeps the containers of a service.
-pub const CLUSTER_ONLY_LABELS: [&str; 11] = [
+pub const CLUSTER_ONLY_LABELS: [&str; 13] = [
     BACKUPS,
+    mesita_api::task_labels::DISPOSABLE_FOLDERS,
+    mesita_api::task_labels::FOLDERS_SHARED_WITH,
     DEPLOY_POLICY,
     jobs::SCHEDULE,
     KEPT_CONTAINER,

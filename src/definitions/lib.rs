@@ -54,7 +54,7 @@ pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};
 pub use deploy_clock::{DeployClock, StoppingTasks};
 pub use error::{DependencyError, FileError, NameError};
-pub use folders::{RealPaths, WrittenFolder, written_folders};
+pub use folders::{RealPaths, WrittenFolder, needed_folders, written_folders};
 pub use group_documents::GroupDocument;
 pub use groups::{Group, Groups, ids_below, is_in_group, role_of_group, shared_ids_below};
 pub use health_checks::{

@@ -97,6 +97,8 @@ impl Process {
                 Effect::OrderVolumes { round, order } => {
                     out.push(Output::Order { serial: term.serial, round, order })
                 }
+                // The machines of the simulator have no host folders.
+                Effect::InspectFolders { .. } => {}
                 Effect::SetAvailability { .. } | Effect::CheckVotes { .. } | Effect::MeasureLoad { .. } => {
                     panic!("no client of the simulator asks for migrations or autoscaling")
                 }

@@ -216,7 +216,12 @@ fn replace_folders(
         if matches!(content, PathContent::DatabaseFile | PathContent::NoData) {
             continue;
         }
-        let key = format!("folder-{:08x}", crc32c::crc32c(real.as_os_str().as_encoded_bytes()));
+        // The new volume is empty, so a part of the folder needs a volume of its own.
+        let folder = match &mount.source {
+            MountSource::Volume { subpath: Some(subpath), .. } => real.join(subpath),
+            _ => real.clone(),
+        };
+        let key = format!("folder-{:08x}", crc32c::crc32c(folder.as_os_str().as_encoded_bytes()));
         let volume = Volume {
             position: mount.position.clone(),
             name: format!("{}_{key}", project.name),
@@ -227,8 +232,9 @@ fn replace_folders(
             labels: bound.map(|volume| volume.labels.clone()).unwrap_or_default(),
         };
         project.volumes.entry(key.clone()).or_insert(volume);
-        if let MountSource::Volume { name, .. } = &mut mount.source {
+        if let MountSource::Volume { name, subpath, .. } = &mut mount.source {
             *name = Some(key);
+            *subpath = None;
         } else {
             // An empty folder hides the files of the image. A volume for data needs the owner that the image gives it.
             let no_copy = *reason == ReplacementCause::Empty;

@@ -151,7 +151,7 @@ impl Place {
         Ok(CopyContents { bytes, changed: Time(Timestamp::from_nanos(nanos)) })
     }
 
-    fn remove_metadata(&self) -> Result<()> {
+    pub(crate) fn remove_metadata(&self) -> Result<()> {
         let path = self.workspace.join(METADATA);
         if !exists(&path)? {
             return Ok(());

@@ -1,4 +1,4 @@
-//! A service keeps its data in a bind mount. Neither a test nor a copy of its project may write there.
+//! A service keeps its data in a bind mount. Neither a test nor a copy of its project may write there, and it has backups.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -6,6 +6,8 @@ use std::os::unix::fs::symlink;
 use serde_json::json;
 
 use crate::compose_folder::ComposeFolder;
+use crate::engine::remove_volumes_named;
+use crate::harness::needs::is_root;
 use crate::local_node::node_beside;
 use crate::support::wait_for;
 
@@ -72,4 +74,55 @@ fn a_test_and_its_one_off_tasks_get_a_volume_and_share_the_source_code() {
         "{said}"
     );
     assert_eq!(writers(&shop), [""; 0]);
+}
+
+/// `db` writes to `./data`, which has a backup, and `proxy` reads it.
+fn save_with_backup(shop: &ComposeFolder) {
+    let backup = json!({ "to": "node:one", "schedule": "0 0 29 2 *", "pause": true, "verify_command": "test -s /data/rows" });
+    let data =
+        json!({ "type": "bind", "source": "./data", "target": "/data", "x-mesita": { "backup": backup } });
+    let service =
+        |volume| shop.service("exec sleep 1000", json!({ "volumes": [volume], "network_mode": "none" }));
+    shop.save(&json!({ "services": { "db": service(data), "proxy": service(json!("./data:/www:ro")) } }));
+}
+
+#[test]
+fn a_bind_mount_is_backed_up_restored_and_missed_like_a_volume() {
+    let Some(shop) = is_root().then(ComposeFolder::new).flatten() else { return };
+    let folder = shop.path().display().to_string();
+    let _node = node_beside(&shop, &["--bootstrap", "--name", "one", "--docker-host-paths", &folder]);
+    let volume = format!("{}_data", shop.name);
+    let write = |text: &str| fs::write(shop.path().join("data/rows"), text).expect("written");
+    let rows = || fs::read_to_string(shop.path().join("data/rows")).expect("read");
+    save_with_backup(&shop);
+    shop.says(&["volume", "backup-key", "recovery.key"]);
+    shop.says(&["deploy"]);
+    write("monday");
+    shop.says(&["volume", "backup", &volume]);
+    write("tuesday");
+    shop.says(&["volume", "restore", &volume, "--yes"]);
+    assert_eq!(rows(), "monday");
+    assert!(shop.says(&["exec", "proxy", "cat", "/www/rows"]).contains("monday"));
+    let old_copies = fs::read_dir(shop.path().join(".data.mesita/copies")).expect("listed");
+    let old_rows =
+        old_copies.map(|copy| fs::read_to_string(copy.expect("an entry").path().join("data/rows")));
+    assert_eq!(Vec::from_iter(old_rows.map(Result::ok)), [Some("tuesday".to_owned())]);
+
+    // As with Docker Compose, the folder outlives its volume.
+    write("wednesday");
+    shop.says(&["down", "--volumes"]);
+    shop.says(&["deploy"]);
+    shop.says(&["volume", "backup", &volume]);
+    shop.says(&["restart"]);
+    assert!(shop.says(&["exec", "db", "cat", "/data/rows"]).contains("wednesday"));
+
+    shop.says(&["stop"]);
+    fs::remove_dir_all(shop.path().join("data")).expect("removed");
+    let output = shop.run(&["start", "--wait-timeout", "20"]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains(&volume), "{said}");
+    shop.says(&["volume", "restore", &volume, "--yes"]);
+    assert_eq!(rows(), "wednesday");
+    shop.says(&["down", "--volumes"]);
+    remove_volumes_named(&shop.name);
 }

@@ -124,6 +124,20 @@ def check_recipe(title: str, databases: Sequence[Database], cell: Cell) -> None:
         back_up_and_restore(project, database, f"mesita volume backup {volume}")
 
 
+def check_host_folder(cell: Cell) -> None:
+    """A file that is removed after the backup comes back into the folder."""
+    project = cell.open_project("busybox")
+    web = {"image": "busybox", "init": True, "command": "sleep 1000"}
+    project.write_compose(cell.source.yaml, {"services": {"web": web}})
+    create_key(cell, project)
+    project.start()
+    project.inside("web", "echo photo >/uploads/a")
+    project.run(f"mesita volume backup {project.name}_uploads")
+    project.inside("web", "rm /uploads/a")
+    project.run(f"mesita volume restore {project.name}_uploads --yes")
+    expect_equal("the restored file", project.inside("web", "cat /uploads/a").strip(), "photo")
+
+
 def create_key(cell: Cell, project: Project) -> None:
     """A cluster gets one key, so only the first row of a column creates it."""
     project.run(f"cd; test -e recovery.key || {cell.source.command('mesita volume backup-key')}")
@@ -174,6 +188,7 @@ ONLY_ON_NODES = dict.fromkeys(
 )
 ROWS = [
     Row("guides/backups", check_declaration),
+    Row("guides/backups#host-folders", check_host_folder, ONLY_ON_NODES),
     Row(
         "guides/backups#databases/1",
         partial(check_recipe, "PostgreSQL", [POSTGRES, POSTGRES_WITH_SHOP]),

@@ -14,6 +14,7 @@
 //! | from | to | when | function |
 //! |---|---|---|---|
 //! | unstamped | current | the claim expects a copy here | `adopt` |
+//! | outdated | current | it is a host folder, and the claim expects a new volume there | `adopt` |
 //! | current | outdated | the claim lists it as old | `retire` |
 //! | outdated | set aside | the claim asks for that, and no container uses it | `retire` |
 //! | any mounted | set aside | a move or a restore brings another copy | [`make_room`] |
@@ -94,6 +95,10 @@ pub trait CopyStore {
     fn read(&mut self) -> Result<LocalCopies>;
     /// Lets other work go on during a slow step.
     fn unlock(&mut self);
+    /// Whether the mounted copy is a folder of the user. Only a transfer sets that aside.
+    fn is_host_folder(&self) -> bool {
+        false
+    }
     /// Whether a running container has a copy.
     fn is_in_use(&mut self, position: Position<'_>) -> Result<bool>;
     /// Replaces the metadata of a copy.
@@ -213,7 +218,9 @@ fn retire(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) 
             store.write(position, &CopyMetadata { is_outdated: true, ..copy.clone() })?;
             return Ok(Outcome::Changed);
         }
-        if position == Position::Mounted && disposal != Disposal::Keep && !store.is_in_use(position)? {
+        let must_leave =
+            position == Position::Mounted && disposal != Disposal::Keep && !store.is_host_folder();
+        if must_leave && !store.is_in_use(position)? {
             store.set_aside(copy)?;
             return Ok(Outcome::Changed);
         }
@@ -251,7 +258,11 @@ fn roll_back(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopie
 
 /// Gives a stamp to a volume that the cluster expects here. An empty one that should have data gets none.
 fn adopt(store: &mut dyn CopyStore, claim: &VolumeClaim, copies: &LocalCopies) -> Result<Outcome> {
-    let is_due = match copies.mounted {
+    let is_due = match &copies.mounted {
+        // As with Docker Compose, a new volume on a host folder has the files that an earlier one has left there.
+        Mounted::Stamped(copy) => {
+            copy.is_outdated && claim.expected == Expected::New && store.is_host_folder()
+        }
         Mounted::Unstamped => claim.expected != Expected::Nothing,
         Mounted::Empty => claim.expected == Expected::New,
         _ => false,

@@ -1,5 +1,8 @@
 //! The way from the leader to the volumes of all nodes, and between these nodes.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use async_trait::async_trait;
 use mesita_base::id::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -58,6 +61,19 @@ pub trait NodeWorkers: Send + Sync {
     /// # Errors
     /// The node does not answer.
     async fn ingress_requests(&self, agent_id: &str) -> Result<(String, RequestCounts), ApiError>;
+
+    /// Whether the node of an agent has data at these host paths. The answer omits a path that the node cannot examine.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    #[doc(hidden)]
+    async fn inspect_folders(
+        &self,
+        _agent_id: &str,
+        _paths: Vec<PathBuf>,
+    ) -> Result<BTreeMap<PathBuf, bool>, ApiError> {
+        Err(ApiError::Unavailable("these workers do not inspect folders".to_owned()))
+    }
 
     /// Waits until this node has its own copy of an image or of files that apps need.
     ///

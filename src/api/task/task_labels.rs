@@ -45,6 +45,12 @@ pub const CONTAINER_NAME: &str = "mesita/container-name";
 pub const SELINUX_LABELS: &str = "mesita/selinux-labels";
 /// Label of an app: the other projects that may write to its host folders, separated by commas.
 pub const FOLDERS_SHARED_WITH: &str = "mesita/folders-shared-with";
+/// The container paths of host folders without whose data the app may start on another node, as a JSON list.
+pub const DISPOSABLE_FOLDERS: &str = "mesita/disposable-folders";
+/// On a volume that is bound to a host folder: the agent creates that folder if it is missing, as for a bind mount.
+pub const CREATES_FOLDER: &str = "mesita/creates-folder";
+/// On a volume in an order: the options that bind it to a host folder, as a JSON object. The engine never gets this label.
+pub const BIND_OPTIONS: &str = "mesita/bind-options";
 /// Label of an app or task: whether agents send its output to their log receivers, `true` or `false`.
 pub const FORWARD_LOGS: &str = "mesita/forward-logs";
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use mesita_api::docker::{self, BindOptions, OtherContainer, Parameter};
 use mesita_api::task_labels::{
-    FOLDERS_SHARED_WITH, PROJECT, SELINUX_LABELS, SERVICE, SelinuxLabel, SelinuxLabels,
+    DISPOSABLE_FOLDERS, FOLDERS_SHARED_WITH, PROJECT, SELINUX_LABELS, SERVICE, SelinuxLabel, SelinuxLabels,
 };
 
 use super::draft::{Context, Draft, Place};
@@ -62,6 +62,10 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     }
     if !service.folders.shared_with.is_empty() {
         draft.labels.insert(FOLDERS_SHARED_WITH.to_owned(), service.folders.shared_with.join(","));
+    }
+    if !service.folders.disposable.is_empty() {
+        let paths = serde_json::json!(service.folders.disposable).to_string();
+        draft.labels.insert(DISPOSABLE_FOLDERS.to_owned(), paths);
     }
     let shared = add_volumes_from(draft);
     // The engine removes a volume that only the image declares with its container, and so with each update.

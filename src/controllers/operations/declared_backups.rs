@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
-use mesita_api::docker::{MountSource, Parameter};
+use mesita_api::docker::{MountSource, Parameter, bound_folder};
 use mesita_api::dumps::DeclaredBackup;
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::volume_record::{Declaration, Schedule, VolumeRecord};
 use mesita_base::time::Timestamp;
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, WrittenFolder, written_folders};
 
 use super::copies::enforces_copies;
 use super::progress::Agenda;
@@ -180,7 +180,7 @@ pub(super) fn backup_obstacle(view: &dyn ClusterView, policy: &BackupPolicy) -> 
     checked_store(view, &policy.request()?.store).err().map(|refusal| refusal.to_string())
 }
 
-/// Rejects a declared backup that can never work, because the engine does not keep the data of its volume.
+/// Rejects a declared backup that can never work, and one that would lead a service away from its host folder.
 pub(crate) fn check_backup_sources(
     view: &dyn ClusterView,
     apps: &[Arc<AppSpec>],
@@ -190,20 +190,41 @@ pub(crate) fn check_backup_sources(
         return Ok(());
     }
     for app in apps {
+        let has_backup = |name: &str| app.policies.backups.iter().any(|policy| policy.volume == name);
         for parameter in app.parameters() {
             let Parameter::Mount(mount) = parameter else { continue };
             let MountSource::Volume { name: Some(name), driver, options, .. } = &mount.source else {
                 continue;
             };
-            let is_plain = options.is_empty() && driver.as_ref().is_none_or(|driver| driver == "local");
-            if !is_plain && app.policies.backups.iter().any(|policy| policy.volume == *name) {
+            let is_local = driver.as_ref().is_none_or(|driver| driver == "local");
+            let is_reachable = is_local && (options.is_empty() || bound_folder(options).is_some());
+            if !is_reachable && has_backup(name) {
                 return Err(MarathonError::BadRequest(format!(
-                    "the declared backup of {name} can never work, because the volume has a driver or driver_opts; move its data into a plain named volume, or remove the backup"
+                    "the declared backup of {name} can never work, because the volume has a driver or mounts a device; move its data into a plain named volume or a host folder, or remove the backup"
                 )));
             }
         }
+        let Some(deployed) = view.app(app.id()) else { continue };
+        for new in written_folders(app).filter(|folder| folder.volume.as_deref().is_some_and(has_backup)) {
+            written_folders(deployed).try_for_each(|old| check_same_folder(app.id(), &old, &new))?;
+        }
     }
     Ok(())
+}
+
+/// A relative path leads to another folder when a project is deployed from another directory or machine.
+fn check_same_folder(id: &str, old: &WrittenFolder, new: &WrittenFolder) -> Result<(), MarathonError> {
+    let remedy = match &old.volume {
+        _ if old.target != new.target || old.path == new.path => return Ok(()),
+        None => "deploy it without its backup first",
+        Some(_) if old.volume == new.volume => "give the volume another name",
+        Some(_) => return Ok(()),
+    };
+    Err(MarathonError::BadRequest(format!(
+        "{id} has its data in {}, but this release mounts {} instead; write the first path into the compose file, or, to use the new folder, {remedy}",
+        old.path.display(),
+        new.path.display()
+    )))
 }
 
 /// Names the backups of an app that could not run now.

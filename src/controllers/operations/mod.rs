@@ -12,7 +12,8 @@
 //!
 //! `copies` records which copy of a volume is the current one, and `surveys` asks the nodes which copies they really have.
 //! `addresses` lets all records follow a machine to a new address. `contention` decides between two transfers of one
-//! volume, and `unreadable_records` holds the volumes of a record that this version cannot read.
+//! volume, and `unreadable_records` holds the volumes of a record that this version cannot read. `folders` records where
+//! services have data in bind mounts.
 //!
 //! All records share one revision. So `progress` checks the operations one by one, and waits for each update before the
 //! next one.
@@ -31,6 +32,7 @@ mod copy_plan;
 mod declared_backups;
 mod dump_proofs;
 mod dumps;
+mod folders;
 mod holds;
 mod machines;
 mod migration;
@@ -65,6 +67,7 @@ pub use copy_advice::{CopyProblems, copy_reasons, loss_advice, recovery_advice};
 pub(crate) use declared_backups::{backup_warnings, check_backup_sources};
 pub(crate) use dump_proofs::check_declared_dumps;
 pub use dumps::{dump_services, load_commands};
+pub use folders::{FolderContents, MissingFolder, give_up_folder};
 pub use holds::{
     LaunchConditions, held_instances, held_services, is_held_by_plan, launch_conditions, transfer_reasons,
     volume_hold,

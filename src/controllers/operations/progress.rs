@@ -22,6 +22,7 @@ use super::cluster_backups::update_cluster_backups;
 use super::copies::{CopyProgress, enforces_copies, instance_volumes, volume_names};
 use super::declared_backups::DeclaredBackups;
 use super::dump_proofs::update_dump_proofs;
+use super::folders::{FolderContents, FolderWatch};
 use super::migration::MigrationProgress;
 use super::rebalancing::Rebalancer;
 use super::records::{Records, RecordsDraft};
@@ -41,6 +42,7 @@ pub struct Operations {
     copies: CopyProgress,
     pub(super) declared: DeclaredBackups,
     pub(super) surveys: Surveys,
+    pub(super) folders: FolderWatch,
     pub(super) migration: MigrationProgress,
     pub(super) rebalancer: Rebalancer,
     pub(super) autoscaler: Autoscaler,
@@ -79,6 +81,7 @@ enum Stage {
     Rebalancing,
     Schedules,
     Cleanups,
+    Folders,
     SurveyOrders,
 }
 
@@ -119,6 +122,7 @@ impl Operations {
                 Stage::Rebalancing,
                 Stage::Schedules,
                 Stage::Cleanups,
+                Stage::Folders,
                 Stage::SurveyOrders,
             ]);
         }
@@ -189,6 +193,7 @@ impl Operations {
                 .or_else(|| advance_verifications(view, &self.declared, context.now.wall))
                 .or_else(|| advance_schedules(view, agenda, context.now)),
             Stage::Cleanups => self.cleanups.advance(view, context, agenda, &mut self.surveys),
+            Stage::Folders => self.folders.advance(view, context, agenda),
             Stage::SurveyOrders => {
                 self.surveys.order_surveys(view, context, agenda);
                 None
@@ -206,6 +211,13 @@ impl Operations {
     pub fn on_load(&mut self, view: &dyn OperationsView, context: &Context, sample: LoadSample) {
         self.autoscaler.on_load(view, sample, context.now);
         self.is_due = true;
+    }
+
+    /// Handles the answer of one agent to [`Command::InspectFolders`], or its silence. Returns whether declined offers may fit now.
+    pub fn on_folders(&mut self, agent_id: String, contents: Option<FolderContents>) -> bool {
+        let is_news = self.folders.on_answer(agent_id, contents);
+        self.is_due |= is_news;
+        is_news
     }
 
     /// Notes that the masters on standby do not vote, as of this revision of the records.
@@ -231,6 +243,7 @@ impl Operations {
     pub fn note_app(&mut self, id: &str, app: Option<&AppSpec>) {
         self.is_due |= self.autoscaler.note_app(id, app);
         self.is_due |= self.declared.note_app(id, app);
+        self.is_due |= self.folders.note_app(id, app);
     }
 
     /// Notes a change of an agent.
@@ -241,6 +254,7 @@ impl Operations {
             after.is_some_and(KnownAgent::takes_tasks) && !before.is_some_and(KnownAgent::takes_tasks);
         if after.is_some_and(|agent| agent.is_reachable && agent.has_node_name()) {
             self.surveys.request(id);
+            self.folders.inspect_now();
         }
     }
 

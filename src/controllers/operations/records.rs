@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Scale;
 use super::dump_proofs::DumpProof;
+use super::folders::FolderRecord;
 use super::unreadable_records::UnreadableRecord;
 
 /// The kinds of records, each with a field in [`Records`]. A key is one of these, a slash, and a name.
@@ -28,6 +29,7 @@ const LOAD: &str = "transfer-load";
 const DUMP_PROOFS: &str = "dump-proofs";
 const JOINT: &str = "joint-transfers";
 const CLEANUP: &str = "cleanup";
+const FOLDERS: &str = "folders";
 const SCALE: &str = "scale";
 const MIGRATION: &str = "migration";
 const REBALANCING: &str = "rebalancing";
@@ -52,6 +54,8 @@ pub struct Records {
     pub(super) cleanups: BTreeMap<String, Cleanup>,
     /// By app id.
     pub(super) scales: BTreeMap<String, Scale>,
+    /// By app id.
+    pub(super) folders: BTreeMap<String, FolderRecord>,
     pub(super) migration: Option<Migration>,
     pub(super) rebalancing: Rebalancing,
     pub(super) cluster_backups: Vec<ClusterBackup>,
@@ -97,6 +101,7 @@ impl Records {
             Some((JOINT, first)) => replace_entry(&mut self.joint, first.to_owned(), text),
             Some((CLEANUP, name)) => replace_entry(&mut self.cleanups, name.to_owned(), text),
             Some((SCALE, id)) => replace_entry(&mut self.scales, id.to_owned(), text),
+            Some((FOLDERS, id)) => replace_entry(&mut self.folders, id.to_owned(), text),
             Some((DUMP_PROOFS, name)) => replace_entry(&mut self.dump_proofs, name.to_owned(), text),
             Some((MIGRATION, _)) => replace_value(&mut self.migration, text),
             Some((REBALANCING, _)) => replace_value(&mut self.rebalancing, text),
@@ -113,6 +118,11 @@ impl Records {
     /// Whether a key is that of a record of the autoscaler.
     pub fn is_scale(key: &str) -> bool {
         key.split_once('/').is_some_and(|(kind, _)| kind == SCALE)
+    }
+
+    /// Whether a key is that of a record of host folders.
+    pub fn is_folders(key: &str) -> bool {
+        key.split_once('/').is_some_and(|(kind, _)| kind == FOLDERS)
     }
 
     /// The volumes that the record with this key concerns.
@@ -313,6 +323,10 @@ impl RecordsDraft {
 
     pub(super) fn set_scale(&mut self, app_id: &str, scale: Option<&Scale>) {
         self.set(SCALE, app_id, scale);
+    }
+
+    pub(super) fn set_folders(&mut self, app_id: &str, record: Option<&FolderRecord>) {
+        self.set(FOLDERS, app_id, record);
     }
 
     pub(super) fn put_cluster_backups(&mut self, all: &[&ClusterBackup]) {

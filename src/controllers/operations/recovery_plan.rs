@@ -14,6 +14,7 @@ use super::backups::{all_backups, last_backup};
 use super::contention::{check_replaceable, transfer_of};
 use super::copies::{current_copy, enforces_copies, is_copy_reachable, responsible_machine};
 use super::copy_advice::loss_advice;
+use super::folders::lost_folder_warnings;
 use super::machines::{Loads, machine_loads};
 use super::transfer_plan::usable_store;
 use super::volume_groups::{Grouping, NoRoom, VolumeGroup, other_volumes, place_group_among, volume_groups};
@@ -25,6 +26,7 @@ use crate::{ClusterView, KnownAgent, PlacementView, VolumesView};
 pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
     let mut plan = RecoveryPlan::default();
     plan.warnings.extend(view.records().unreadable().map(|(_, problem)| problem.to_owned()));
+    plan.warnings.extend(lost_folder_warnings(view));
     let lost: Vec<&String> =
         view.records().volumes.keys().filter(|name| is_volume_lost(view, name)).collect();
     if lost.is_empty() {

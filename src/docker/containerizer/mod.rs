@@ -103,5 +103,5 @@ pub use reap::{Orphan, Reaped, Reaper, remove as remove_own_container};
 pub use service_network::is_cut_off;
 pub use services::bridge_name;
 pub use task_container::TaskContainer;
-pub use volumes::data::EngineVolumes;
+pub use volumes::data::{EngineVolumes, VolumeDirectory};
 pub use volumes::dumps::DumpLoad;

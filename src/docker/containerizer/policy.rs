@@ -51,7 +51,7 @@ pub(super) enum PolicyError {
         "this node does not allow the parameter {key}={value:?}, because it gives a container power over the host; its operator can set docker.privileged"
     )]
     Parameter { key: &'static str, value: String },
-    #[error("write the device of the volume without links: {real}")]
+    #[error("write the host folder of the volume without links: {real}")]
     DeviceBehindLink { real: PathBuf },
 }
 
@@ -168,13 +168,22 @@ fn check_permission(
             let (key, value) = parameter.to_flag();
             Err(PolicyError::Parameter { key, value })
         }
-        Permission::HostPath(path) => {
-            let real = host_path(path, &allowed.host_paths, &config.owner.directory)?;
-            // The engine gets the path as it is written, and would follow its links again.
-            if real == path { Ok(()) } else { Err(PolicyError::DeviceBehindLink { real }) }
-        }
+        Permission::HostPath(path) => device(path, config),
         Permission::Capability(_) | Permission::Privileged => Ok(()),
     }
+}
+
+/// Checks that a volume may be bound to a host path.
+pub(super) async fn check_device(path: &Path, config: &DockerConfig) -> Result<(), PolicyError> {
+    let path = path.to_owned();
+    let config = config.clone();
+    tokio::task::spawn_blocking(move || device(&path, &config)).await?
+}
+
+fn device(path: &Path, config: &DockerConfig) -> Result<(), PolicyError> {
+    let real = host_path(path, &config.allowed.host_paths, &config.owner.directory)?;
+    // The engine gets the path as it is written, and would follow its links again.
+    if real == path { Ok(()) } else { Err(PolicyError::DeviceBehindLink { real }) }
 }
 
 impl Mounts {

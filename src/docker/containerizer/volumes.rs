@@ -41,6 +41,8 @@ pub(super) enum VolumeError {
     InvalidName { name: String },
     #[error("it was not created for a compose project")]
     NotOfProject,
+    #[error("{0}")]
+    Folder(String),
     #[error("it may hold data")]
     MayHoldData,
     #[error("the volume {name} cannot be created: {error}")]

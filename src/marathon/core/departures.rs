@@ -294,7 +294,7 @@ impl Services {
                 format!("{name}, which does not fit its placement")
             };
             let loss = match status.app.as_deref().and_then(unbound_host_path) {
-                Some(path) => format!("; an instance on another node lacks what it has written to {path}"),
+                Some(path) => format!("; another node lacks what it has written to {path}"),
                 None => String::new(),
             };
             Some(match status.departure? {

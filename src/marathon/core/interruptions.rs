@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesita_api::task_labels::SERVICE;
 use mesita_controllers::AppsView as _;
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, needed_folders};
 use mesita_messages::release_plan::{PortConflict, ReleasePlan, StopCause};
 use mesita_state::Plan;
 
@@ -59,7 +59,14 @@ impl Services {
         if !may_move || app.instances() == 0 || app.replica.is_some() {
             return None;
         }
-        if let Some(path) = unbound_host_path(&app) {
+        if let Some(path) = needed_folders(&app).first().filter(|_| unbound_host_path(&app).is_some()) {
+            return Some(format!(
+                "{name} writes to {} on its node, so it waits for that data after a drain or a failure; declare a backup of the folder, use `:ro`, or list it in x-mesita.folders.disposable",
+                path.display()
+            ));
+        }
+        let is_intended = app.definition.labels.contains_key(mesita_api::task_labels::DISPOSABLE_FOLDERS);
+        if let Some(path) = unbound_host_path(&app).filter(|_| !is_intended) {
             return Some(format!(
                 "{name} writes to {path} on its node, and starts on another one without that data after a drain or a failure; use a named volume, `:ro`, or the constraint `node.hostname == NAME`"
             ));

@@ -124,6 +124,13 @@ pub enum Input {
     },
     /// The answer to [`Effect::MeasureLoad`].
     Load(LoadSample),
+    /// The answer to [`Effect::InspectFolders`].
+    FoldersInspected {
+        /// The agent that was asked.
+        agent_id: String,
+        /// `None` if its node did not answer.
+        contents: Option<mesita_controllers::FolderContents>,
+    },
     /// The cluster stops: end all tasks, each app before those that it depends on, and start no new ones.
     EndAll,
     /// A deadline passed.
@@ -303,6 +310,13 @@ pub enum Effect {
         cpu_agents: BTreeSet<String>,
         /// The agents whose nodes are asked for the requests of their ingresses.
         ingress_agents: BTreeSet<String>,
+    },
+    /// Ask a node which host paths have data; [`Input::FoldersInspected`] follows.
+    InspectFolders {
+        /// The agent of that node.
+        agent_id: String,
+        /// The paths.
+        paths: Vec<std::path::PathBuf>,
     },
     /// Tell the operator that the stored definition of an app cannot be read.
     ReportDamage {

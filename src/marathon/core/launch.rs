@@ -319,6 +319,7 @@ impl Services {
         super::maintenance::refusal(app, offer, now.wall)
             .or_else(|| self.eviction_refusal(app, agent_id))
             .or_else(|| self.spread_refusal(app, offer, volume_users))
+            .or_else(|| self.folder_refusal(app.id(), agent_id))
             .or_else(|| self.data_elsewhere(app, &offer.hostname, missing, now.mono))
             .or_else(|| self.lacks_image(app.id(), agent_id, now.mono).filter(|_| !target.is_served))
     }

@@ -13,7 +13,7 @@ use mesita_api::agent_names::{machine_name, node_name};
 use mesita_api::resources::{Resources, Scalar};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Now, Timestamp};
-use mesita_controllers::{loss_advice, recovery_advice, transfer_reasons};
+use mesita_controllers::{MissingFolder, loss_advice, recovery_advice, transfer_reasons};
 use mesita_definitions::{AppSpec, Constraint, DependencyCondition, Operator, UsedPort};
 use mesita_state::Instance;
 
@@ -53,6 +53,12 @@ impl fmt::Display for PlacementFailure {
     }
 }
 
+impl From<MissingFolder<'_>> for PlacementFailure {
+    fn from(missing: MissingFolder<'_>) -> Self {
+        Self { reason: missing.reason(), remedy: missing.remedy() }
+    }
+}
+
 impl Services {
     /// Why no agent can start the missing instances of an app until a user acts. `None` if one may do so later without
     /// that, or if no agent has made an offer yet, unless a secret is missing.
@@ -71,6 +77,7 @@ impl Services {
             .or_else(|| self.image_load_failure(id))
             .or_else(|| self.misplacement(id))
             .or_else(|| self.quota_failure(id))
+            .or_else(|| self.folder_failure(id))
         {
             return Some(failure);
         }
@@ -87,7 +94,9 @@ impl Services {
         let own: Vec<Instance> = own.iter().map(|status| Instance::clone(&status.instance)).collect();
         let port_users = self.lasting_port_users(app);
         let refusals = agents.iter().map(|agent| {
-            refusal(app, agent.info, &own, &port_users).or_else(|| self.volume_refusal(app, agent.info))
+            refusal(app, agent.info, &own, &port_users)
+                .or_else(|| self.volume_refusal(app, agent.info))
+                .or_else(|| self.folder_failure_on(id, agent.info))
         });
         let failure = summary(refusals.collect::<Option<Vec<PlacementFailure>>>()?)?;
         Some(self.lost_volume_failure(app).unwrap_or(failure))
@@ -103,6 +112,16 @@ impl Services {
                 remedy: format!("if the machine of {name} is lost, {advice}"),
             })
         })
+    }
+
+    /// Set if no node that takes tasks has the data of a service's bind mounts.
+    pub(super) fn folder_failure(&self, id: &str) -> Option<PlacementFailure> {
+        self.operations.awaited_folder(self, id).map(PlacementFailure::from)
+    }
+
+    fn folder_failure_on(&self, id: &str, agent: &v1::AgentInfo) -> Option<PlacementFailure> {
+        let missing = self.operations.missing_folder(self, id, &agent.id.as_ref()?.value)?;
+        missing.is_confirmed.then(|| missing.into())
     }
 
     /// Set if the data of a service is on a machine that does not answer. Nothing can move it from there.

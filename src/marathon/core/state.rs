@@ -192,6 +192,7 @@ impl Services {
                 self.on_agent_pinged(&app_id, &agent_id, has_answered, now.mono)
             }
             Input::OrderAnswered { round, state } => self.operations.on_order_answered(round, state, now),
+            Input::FoldersInspected { agent_id, contents } => self.on_folders_inspected(agent_id, contents),
             Input::HandedOver { revision } => self.operations.on_handed_over(&self.state, revision),
             Input::Load(sample) => self.run_controller(
                 |all| &mut all.operations,

@@ -266,6 +266,7 @@ impl Services {
         reasons.extend(self.launch_reasons(id));
         reasons.extend(copy_reasons(self, id, CopyProblems::All));
         reasons.extend(self.volume_reasons(id));
+        reasons.extend(self.folder_failure(id).map(|failure| failure.to_string()));
         reasons.extend(self.reservation_reasons(id));
         reasons.extend(self.condition_reasons(id));
         if self.ended(id).next().is_none() {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::copies::CopyState;
-use mesita_controllers::{loss_advice, recovery_advice, volume_hold};
+use mesita_controllers::{FolderContents, loss_advice, recovery_advice, volume_hold};
 use mesita_definitions::AppSpec;
 use mesita_state::Instance;
 
@@ -163,6 +163,18 @@ impl Services {
                 }
             })
             .collect()
+    }
+
+    pub(super) fn on_folders_inspected(&mut self, agent_id: String, contents: Option<FolderContents>) {
+        if self.operations.on_folders(agent_id, contents) {
+            self.demand.on_relaxed_requirements();
+        }
+    }
+
+    /// Rejects the offer of an agent that lacks the data of an app's bind mounts.
+    pub(super) fn folder_refusal(&self, id: &str, agent_id: &str) -> Option<Reject> {
+        let missing = self.operations.missing_folder(self, id, agent_id)?;
+        Some(RejectReason::UnfulfilledConstraint.because(missing.reason()))
     }
 
     pub(super) fn is_host_lost(&self, host: &str) -> bool {

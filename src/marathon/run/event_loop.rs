@@ -466,6 +466,7 @@ impl ServiceLoop {
                 Effect::DrainAgent { agent_id } => self.drain_agent(agent_id),
                 Effect::OrderVolumes { round, order } => self.order_volumes(term, round, *order),
                 Effect::SetAvailability { agent_id, drains } => self.set_availability(agent_id, drains),
+                Effect::InspectFolders { agent_id, paths } => self.inspect_folders(term, agent_id, paths),
                 Effect::CheckVotes { revision } => self.check_votes(term, revision),
                 Effect::MeasureLoad { cpu_agents, ingress_agents } => {
                     self.measure_load(term, cpu_agents, ingress_agents)

@@ -278,9 +278,16 @@ impl<'a> Shipment<'a> {
         let kind = kind_of(path);
         let services = self.project.iter().flat_map(|project| project.services.values());
         let mut writable = services.flat_map(|service| &service.mounts).filter(|mount| !mount.is_read_only);
-        let is_written = writable.any(
-            |mount| matches!(&mount.source, MountSource::Bind(bind) if mounts::overlap(&bind.path, path)),
-        );
+        let is_written = writable.any(|mount| {
+            let folder = match &mount.source {
+                MountSource::Bind(bind) => Some(bind.path.as_path()),
+                MountSource::Volume { name: Some(key), .. } => {
+                    self.project.and_then(|project| project.volumes.get(key)?.bound_folder())
+                }
+                _ => None,
+            };
+            folder.is_some_and(|folder| mounts::overlap(folder, path))
+        });
         let relative = self.project.and_then(|project| path.strip_prefix(&project.folder).ok());
         Mount {
             path,

@@ -35,6 +35,8 @@ pub enum Request {
     Expect(VolumeOrder),
     /// From a master: the answer has the counters of the ingress, if it has answered.
     IngressRequests,
+    /// From a master: the answer says which of these host paths have data.
+    Folders(Vec<PathBuf>),
     /// From a master: a client sends or reads an archive.
     File(FileAccess),
     /// From the agent of an order: the volume at this position of the order follows, from the directory with this identity.
@@ -136,6 +138,9 @@ impl Worker {
             Request::Expect(order) => {
                 self.jobs().expect(order);
                 write_message(&mut connection, &()).await
+            }
+            Request::Folders(paths) => {
+                write_message(&mut connection, &self.examine_folders(paths).await?).await
             }
             Request::IngressRequests => {
                 write_message(&mut connection, &self.0.node.ingress_requests().await).await

@@ -1,7 +1,8 @@
 //! The copies of volumes on the disks of this machine. `mesita_agent::core::copies` decides what becomes of them.
 //!
 //! A copy of a Docker volume that is set aside is a volume of its own, so no removal of the first takes it along, and a user can
-//! mount it. One of a persistent volume is in the agent's directory `volumes/copies`.
+//! mount it. One of a persistent volume is in the agent's directory `volumes/copies`, and one of a host folder in that folder's
+//! workspace.
 //!
 //! Tasks get the *mounted* copy; older ones are *set aside*. A *stamp* is the id in a copy's metadata. A *claim* says which copy
 //! the leader expects here, and a *survey* is the inventory with which the node answers. A volume is *unmanaged* if the node
@@ -13,14 +14,16 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use mesita_agent::core::copies::{self, CopyStore, LocalCopies, Mounted, Position, VolumeKind};
-use mesita_api::copies::{CopyContents, CopyMetadata, Survey, VolumeClaim, set_aside_name};
+use mesita_api::copies::{CopyContents, CopyMetadata, Expected, Survey, VolumeClaim, set_aside_name};
 use mesita_api::interfaces::volumes::LaunchGuard;
 use mesita_api::transfers::Volume;
 use mesita_api::volume_orders::TransferError;
 use tokio::runtime::Handle;
 
 use super::Worker;
+use super::folders::{EnginePlace, OLD_COPIES};
 use super::places::{self, checked_name, set_aside_directory};
+use crate::error::exists;
 use crate::{IfMissing, Place, ProgressMeter, Result, Staging, blocking, failed, remove_tree};
 
 /// Label of a volume of the engine that is a copy which was set aside. Its value is the name of the volume.
@@ -35,6 +38,10 @@ pub(super) struct VolumeStore {
     meter: ProgressMeter,
     runtime: Handle,
     lock: Option<File>,
+    /// Whether the cluster knows a stamp of the mounted copy.
+    expects_stamp: bool,
+    /// The host folder that the volume is bound to, if the last reading found one with a workspace.
+    folder: Option<Place>,
 }
 
 impl VolumeStore {
@@ -47,12 +54,15 @@ impl VolumeStore {
             meter: meter.clone(),
             runtime: Handle::current(),
             lock: None,
+            expects_stamp: false,
+            folder: None,
         }
     }
 
     fn of_claim(worker: &Worker, work_dir: &Path, claim: &VolumeClaim, meter: &ProgressMeter) -> Self {
         let volume = Volume { name: claim.volume.clone(), role: claim.role.clone(), ..Volume::default() };
-        Self::new(worker, work_dir, &volume, meter)
+        let expects_stamp = matches!(claim.expected, Expected::Copy(_));
+        Self { expects_stamp, ..Self::new(worker, work_dir, &volume, meter) }
     }
 
     /// The place of the copy that the transfer of this volume reads, and the name of that copy.
@@ -85,10 +95,8 @@ impl VolumeStore {
             return self.runtime.block_on(self.worker.place(&self.work_dir, &self.volume, if_missing));
         }
         let name = self.name(position);
-        if self.kind == VolumeKind::Persistent {
-            return Ok(Some(places::set_aside_place(
-                &set_aside_directory(&self.work_dir).join(checked_name(&name)?),
-            )));
+        if let Some(directory) = self.set_aside_directory() {
+            return Ok(Some(places::set_aside_place(&directory.join(checked_name(&name)?))));
         }
         let labels = BTreeMap::from([(COPY_OF.to_owned(), self.volume.name.clone())]);
         self.runtime.block_on(self.worker.place(
@@ -98,18 +106,38 @@ impl VolumeStore {
         ))
     }
 
+    /// Where copies are set aside. `None` if they become volumes of the engine.
+    fn set_aside_directory(&self) -> Option<PathBuf> {
+        match self.kind {
+            VolumeKind::Persistent => Some(set_aside_directory(&self.work_dir)),
+            VolumeKind::Docker => self.folder.as_ref().map(|folder| folder.workspace.join(OLD_COPIES)),
+        }
+    }
+
     fn needed_place(&self, position: Position<'_>, if_missing: IfMissing) -> Result<Place> {
         self.place(position, if_missing)?.ok_or_else(|| places::missing(&self.name(position)))
     }
 
     /// Takes the lock, repairs what a crash has left, and says what a task would get.
     fn mounted(&mut self) -> Result<Mounted> {
-        let place = match self.place(Position::Mounted, IfMissing::Leave) {
-            // The volume has a driver, or the engine keeps its files where this node cannot look.
-            Err(error) if error.is_lasting && self.kind == VolumeKind::Docker => {
-                return Ok(Mounted::Unmanaged);
+        self.folder = None;
+        let place = match self.kind {
+            VolumeKind::Persistent => self.place(Position::Mounted, IfMissing::Leave)?,
+            VolumeKind::Docker => {
+                match self.runtime.block_on(self.worker.engine_place(&self.volume, IfMissing::Leave)) {
+                    // The volume has a driver, or the engine keeps its files where this node cannot look.
+                    Err(error) if error.is_lasting => return Ok(Mounted::Unmanaged),
+                    Ok(Some(EnginePlace::Folder(place))) => {
+                        if !exists(&place.workspace)? {
+                            // A folder that had a stamp may be on a drive that is not mounted.
+                            return Ok(if self.expects_stamp { Mounted::Absent } else { Mounted::Unmanaged });
+                        }
+                        self.folder = Some(place.clone());
+                        Some(place)
+                    }
+                    found => found?.map(EnginePlace::into_place),
+                }
             }
-            found => found?,
         };
         let Some(place) = place else { return Ok(Mounted::Absent) };
         if self.lock.is_none() {
@@ -132,10 +160,10 @@ impl VolumeStore {
 impl CopyStore for VolumeStore {
     fn read(&mut self) -> Result<LocalCopies> {
         let mounted = self.mounted()?;
-        let places = match self.kind {
-            VolumeKind::Persistent => places::set_aside_places(&self.work_dir)?,
-            VolumeKind::Docker if mounted == Mounted::Unmanaged => Vec::new(),
-            VolumeKind::Docker => self
+        let places = match self.set_aside_directory() {
+            _ if self.kind == VolumeKind::Docker && mounted == Mounted::Unmanaged => Vec::new(),
+            Some(directory) => places::places_in(&directory)?,
+            None => self
                 .runtime
                 .block_on(self.worker.engine_places(Some(format!("{COPY_OF}={}", self.volume.name))))?,
         };
@@ -148,6 +176,10 @@ impl CopyStore for VolumeStore {
 
     fn unlock(&mut self) {
         self.lock = None;
+    }
+
+    fn is_host_folder(&self) -> bool {
+        self.folder.is_some()
     }
 
     fn is_in_use(&mut self, position: Position<'_>) -> Result<bool> {
@@ -191,7 +223,18 @@ impl CopyStore for VolumeStore {
     }
 
     fn remove(&mut self, position: Position<'_>) -> Result<()> {
-        if self.kind == VolumeKind::Docker {
+        if let Some(folder) = self.folder.as_ref().filter(|_| position == Position::Mounted) {
+            // Other machines or programs may use the same folder.
+            if !folder.is_empty()? {
+                return Err(TransferError::lasting(format!(
+                    "mesita does not empty the host folder {}; remove its files yourself, and try again",
+                    folder.data.display()
+                )));
+            }
+            folder.remove_metadata()?;
+        }
+        let is_in_engine = self.folder.is_none() || position == Position::Mounted;
+        if self.kind == VolumeKind::Docker && is_in_engine {
             return self.runtime.block_on(self.worker.remove_from_engine(&self.name(position)));
         }
         let place = self.needed_place(position, IfMissing::Leave)?;

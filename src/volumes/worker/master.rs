@@ -2,6 +2,8 @@
 //!
 //! An *order* is one step of a move, a backup or a restore. Its worker answers with the progress or the result.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,7 +23,7 @@ use super::{SentOrder, Worker};
 use crate::{Result, link};
 
 /// How long a node may take to answer. It reports the progress of an order much sooner.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Worker {
     /// `login` is for an S3 store, and `keys` are for an encrypted archive. If the order makes its node connect to a second one,
@@ -104,6 +106,14 @@ impl NodeWorkers for Worker {
         // A node that accepts no connections has no id here. If it has answered, it is this one, so the empty name is unique.
         let node = self.0.node.node_of(agent_id).map(|node| node.id.to_string()).unwrap_or_default();
         Ok((node, counts.ok_or_else(|| ApiError::Unavailable("the ingress does not answer".to_owned()))?))
+    }
+
+    async fn inspect_folders(
+        &self,
+        agent_id: &str,
+        paths: Vec<PathBuf>,
+    ) -> std::result::Result<BTreeMap<PathBuf, bool>, ApiError> {
+        self.ask(agent_id, Request::Folders(paths)).await.map_err(unavailable)
     }
 
     async fn keep_archive(&self, archive: ArchiveId) -> std::result::Result<(), ApiError> {

@@ -15,6 +15,7 @@ mod copies;
 mod drives;
 #[cfg(feature = "docker")]
 mod dumps;
+mod folders;
 mod hooks;
 mod jobs;
 mod master;
@@ -76,6 +77,8 @@ struct Shared {
     jobs: Mutex<Jobs>,
     /// A snapshot has a read guard while it asks the engine to pause containers, so that the end of the node can wait for that.
     pauses: tokio::sync::RwLock<()>,
+    /// Held while host folders are examined, so that a file system that hangs blocks only one thread.
+    examining: Arc<tokio::sync::Mutex<()>>,
     #[cfg(feature = "docker")]
     engine: mesita_docker::containerizer::EngineVolumes,
 }
@@ -96,6 +99,7 @@ impl Worker {
             cluster: OnceLock::new(),
             jobs: Mutex::default(),
             pauses: tokio::sync::RwLock::default(),
+            examining: Arc::default(),
             #[cfg(feature = "docker")]
             engine: Default::default(),
         }))

@@ -15,6 +15,7 @@ use mesita_os::files::{passable_directory, private_directory};
 
 use super::Worker;
 use super::drives::NewArchive;
+use super::folders::EnginePlace;
 use crate::{IfMissing, Place, Result, failed};
 
 /// Directories in the work directory of an agent.
@@ -60,7 +61,7 @@ impl Worker {
         let name = checked_name(&volume.name)?;
         // Only a persistent volume of Mesos has a role. All others belong to the Docker engine.
         let Some(role) = &volume.role else {
-            return Ok(self.engine_directory(volume, if_missing).await?.map(engine_place));
+            return Ok(self.engine_place(volume, if_missing).await?.map(EnginePlace::into_place));
         };
         let data = work.join(volume_directory(&Role::new(role), name));
         let of_role = data.parent().unwrap_or(work);
@@ -82,7 +83,7 @@ impl Worker {
 
     /// The places of all volumes of the engine, or of those with a label (`NAME=VALUE`).
     pub(super) async fn engine_places(&self, label: Option<String>) -> Result<Vec<Place>> {
-        Ok(self.engine_directories(label).await?.into_iter().map(engine_place).collect())
+        Ok(self.engine_directories(label).await?.into_iter().map(in_engine).collect())
     }
 
     /// The place of the snapshot from which the archive of a backup is written.
@@ -116,7 +117,7 @@ pub(super) fn missing(name: &str) -> TransferError {
 }
 
 /// The engine removes the directory above the data together with the volume.
-fn engine_place(data: PathBuf) -> Place {
+pub(super) fn in_engine(data: PathBuf) -> Place {
     Place { workspace: data.with_file_name("mesita"), data }
 }
 
@@ -132,7 +133,12 @@ pub fn set_aside_place(directory: &Path) -> Place {
 
 /// The places of all of them.
 pub fn set_aside_places(work: &Path) -> Result<Vec<Place>> {
-    Ok(entries(&set_aside_directory(work))?.iter().map(|directory| set_aside_place(directory)).collect())
+    places_in(&set_aside_directory(work))
+}
+
+/// The places of the copies that are set aside in a directory.
+pub(super) fn places_in(directory: &Path) -> Result<Vec<Place>> {
+    Ok(entries(directory)?.iter().map(|copy| set_aside_place(copy)).collect())
 }
 
 /// The names and roles of the volumes of which an agent or its engine may have copies with a stamp. Blocks.

@@ -46,6 +46,12 @@ impl Worker {
             Step::Discard => self.jobs().end_transfer(epoch, &order.volumes),
             _ => self.jobs().end_before(epoch, &order.volumes),
         }
+        if matches!(
+            order.step,
+            Step::Send { .. } | Step::Snapshot { .. } | Step::PausedSnapshot | Step::Dump(_)
+        ) {
+            self.manage_folders(order).await?;
+        }
         match &order.step {
             Step::Survey(claims) => {
                 return self.survey(&order.agent_id, claims, meter).await.map(OrderState::Surveyed);

@@ -9,6 +9,7 @@ use mesita_api::v1::agent::{Call, call};
 use mesita_api::volume_orders::TransferError;
 
 use super::Worker;
+use super::folders::EnginePlace;
 use crate::{IfMissing, Result};
 
 /// The name of a running container, and the id of the agent that has started it.
@@ -83,16 +84,25 @@ impl Worker {
 
 #[cfg(feature = "docker")]
 impl Worker {
-    /// The directory of a volume. `None` if the engine has no such volume.
-    pub(super) async fn engine_directory(
+    /// The place of a volume. `None` if the engine has no such volume.
+    pub(super) async fn engine_place(
         &self,
         volume: &Volume,
         if_missing: IfMissing,
-    ) -> Result<Option<PathBuf>> {
-        match if_missing {
-            IfMissing::Create => self.0.engine.create(&volume.name, &volume.labels).await.map(Some),
-            IfMissing::Leave => self.0.engine.find(&volume.name).await,
-        }
+    ) -> Result<Option<EnginePlace>> {
+        use mesita_docker::containerizer::VolumeDirectory;
+
+        let found = match if_missing {
+            IfMissing::Create => Some(self.0.engine.create(&volume.name, &volume.labels).await?),
+            IfMissing::Leave => self.0.engine.find(&volume.name).await?,
+        };
+        Ok(match found {
+            Some(VolumeDirectory::OfEngine(data)) => Some(EnginePlace::Own(super::places::in_engine(data))),
+            Some(VolumeDirectory::HostFolder(folder)) => Some(EnginePlace::Folder(
+                crate::blocking(move || super::folders::folder_place(folder)).await?,
+            )),
+            None => None,
+        })
     }
 
     /// The directories of all volumes, or of those with a label (`NAME=VALUE`).
@@ -111,7 +121,7 @@ impl Worker {
 
 #[cfg(not(feature = "docker"))]
 impl Worker {
-    pub(super) async fn engine_directory(&self, volume: &Volume, _: IfMissing) -> Result<Option<PathBuf>> {
+    pub(super) async fn engine_place(&self, volume: &Volume, _: IfMissing) -> Result<Option<EnginePlace>> {
         Err(TransferError::lasting(format!(
             "a node without the feature `docker` cannot reach {}",
             volume.name

@@ -95,7 +95,7 @@ pub(crate) enum VolumeCommand {
     /// The machine of a compose project's volume removes it at once. If that machine does not answer, the volume stays
     /// there, as do other volumes of the Docker engine. Old copies and backups stay, too. On a terminal, you confirm each volume by typing its name.
     Rm {
-        /// Names of the volumes.
+        /// Names of the volumes, or the path of a host folder that a service waits for. The folder's files stay.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         /// Remove only the old copy on this node.

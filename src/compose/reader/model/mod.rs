@@ -17,6 +17,7 @@ pub use ingress::IngressRule;
 pub use mesita_api::docker::{Propagation, Recursion};
 use mesita_api::task_labels::AddressRange;
 pub use mesita_api::task_labels::SelinuxLabel;
+pub(in crate::reader) use mount::FolderBackups;
 pub use mount::{BindMount, FileMount, FolderRules, Mount, MountSource, VolumesFrom};
 pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Protocol, ServiceNetwork};
 pub use resources::{Device, DeviceCount, DeviceRequest, Resources, Security, SharedNamespace, Ulimit};

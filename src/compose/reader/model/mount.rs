@@ -64,6 +64,16 @@ pub struct BindMount {
     pub recursion: Option<Recursion>,
     /// How SELinux labels the files.
     pub selinux: Option<SelinuxLabel>,
+    /// The backups of the folder. The reader turns such a mount into a volume, so a finished project has none.
+    pub(in crate::reader) backups: Option<Box<FolderBackups>>,
+}
+
+/// `x-mesita` of a bind mount.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::reader) struct FolderBackups {
+    /// The key of the volume that stands for the folder.
+    pub(in crate::reader) name: Option<String>,
+    pub(in crate::reader) policies: Vec<mesita_api::dumps::DeclaredBackup>,
 }
 
 /// `x-mesita.folders` of a service: who else may use the host folders that it writes to.
@@ -75,6 +85,8 @@ pub struct FolderRules {
     pub shared_in_tests: Vec<String>,
     /// The other projects that may write to the same folders.
     pub shared_with: Vec<String>,
+    /// The container paths of folders without whose data the service may start on another node.
+    pub disposable: Vec<String>,
 }
 
 /// An entry of `volumes_from`.

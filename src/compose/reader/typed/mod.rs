@@ -5,6 +5,7 @@ mod backup;
 mod build;
 mod definitions;
 mod deploy;
+mod folder_volumes;
 mod ingress;
 mod mounts;
 mod network;
@@ -72,6 +73,7 @@ pub(super) fn project(
             fields.cursor.missing("services");
         }
         read_services(&services, choices, &mut definitions, texts, &mut project, diagnostics);
+        folder_volumes::replace_bind_mounts(&mut project, diagnostics);
         build::copy_base_services(&mut project, diagnostics);
         add_default_network(&mut project);
         warn_of_owners(&project, texts, diagnostics);

@@ -8,7 +8,8 @@ use mesita_api::docker::is_name;
 use super::references::References;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
-    BindMount, FileMount, FolderRules, Mount, MountSource, Propagation, Recursion, SelinuxLabel,
+    BindMount, FileMount, FolderBackups, FolderRules, Mount, MountSource, Propagation, Recursion,
+    SelinuxLabel,
 };
 use crate::reader::node::Node;
 use crate::reader::problem::{Definition, ProblemKind, WarningKind};
@@ -66,8 +67,7 @@ pub(super) fn tmpfs(list: &Cursor<'_>) -> Vec<Mount> {
 
 /// Reads `x-mesita.folders` of a service with these mounts.
 pub(super) fn folder_rules(fields: &mut Fields<'_>, mounts: &[Mount]) -> FolderRules {
-    let mut listed = Vec::new();
-    let mut targets = |key| {
+    let mut targets = |key, listed: &mut Vec<String>| {
         let mut targets = Vec::new();
         for entry in fields.or_empty(key, Cursor::one_or_more) {
             let Some(target) = entry.text().map(|text| clean(&text)) else { continue };
@@ -81,13 +81,15 @@ pub(super) fn folder_rules(fields: &mut Fields<'_>, mounts: &[Mount]) -> FolderR
         }
         targets
     };
-    let private_in_tests = targets("private_in_tests");
-    let shared_in_tests = targets("shared_in_tests");
+    let mut in_tests = Vec::new();
+    let private_in_tests = targets("private_in_tests", &mut in_tests);
+    let shared_in_tests = targets("shared_in_tests", &mut in_tests);
+    let disposable = targets("disposable", &mut Vec::new());
     let projects = fields.or_empty("shared_with", Cursor::one_or_more);
     let name = |text: &str| is_name(text).then(|| text.to_owned());
     let shared_with =
         projects.iter().filter_map(|entry| entry.parsed("the name of a project", name)).collect();
-    FolderRules { private_in_tests, shared_in_tests, shared_with }
+    FolderRules { private_in_tests, shared_in_tests, shared_with, disposable }
 }
 
 /// The path at which an entry of `volumes` is mounted, for merging.
@@ -178,9 +180,7 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     let kind = fields.required("type").and_then(|cursor| cursor.choice(&kinds));
     let target = fields.required("target").and_then(|cursor| container_path(&cursor, &cursor.text()?));
     let is_read_only = fields.flag("read_only");
-    if let Some(cursor) = fields.get("x-mesita") {
-        cursor.has_no_effect("only a named volume has backups; move the folder into one");
-    }
+    let backups = fields.get("x-mesita").and_then(|cursor| folder_backups(&cursor, kind));
     fields.read("consistency", |cursor| cursor.choice(&CONSISTENCIES));
     let bind = fields.mapping("bind", bind_options);
     let volume = fields.mapping("volume", |fields| {
@@ -196,7 +196,7 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     let source = match kind? {
         Kind::Bind => {
             let options = bind.unwrap_or_else(|| plain_bind(PathBuf::new()));
-            MountSource::Bind(BindMount { path: at.path(&name?), ..options })
+            MountSource::Bind(BindMount { path: at.path(&name?), backups, ..options })
         }
         Kind::Volume => {
             let (no_copy, subpath, labels) = volume.unwrap_or_default();
@@ -213,8 +213,23 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     Some(Mount { position: at.position(), target: target?, source, is_read_only })
 }
 
+/// Reads `x-mesita` of a mount.
+fn folder_backups(cursor: &Cursor<'_>, kind: Option<Kind>) -> Option<Box<FolderBackups>> {
+    if !matches!(kind, Some(Kind::Bind)) {
+        cursor.has_no_effect("declare the backups of a volume in the top-level `volumes`");
+        return None;
+    }
+    let read = |fields: &mut Fields<'_>| {
+        let valid = |text: &str| is_name(text).then(|| text.to_owned());
+        let name = fields.read("name", |name| name.parsed("a name such as uploads", valid));
+        let policies = super::backup::policies(&fields.required("backup")?)?;
+        Some(Box::new(FolderBackups { name, policies }))
+    };
+    cursor.fields(read).flatten()
+}
+
 fn plain_bind(path: PathBuf) -> BindMount {
-    BindMount { path, is_created: true, propagation: None, recursion: None, selinux: None }
+    BindMount { path, is_created: true, propagation: None, recursion: None, selinux: None, backups: None }
 }
 
 /// Reads `bind`. The result has no path.
@@ -227,6 +242,7 @@ fn bind_options(fields: &mut Fields<'_>) -> BindMount {
         propagation: fields.read("propagation", |cursor| cursor.choice(&propagations())),
         recursion: fields.non_empty("recursive").and_then(|cursor| cursor.choice(&recursions)).flatten(),
         selinux: fields.read("selinux", |cursor| cursor.choice(&SELINUX_LABELS)),
+        backups: None,
     }
 }
 

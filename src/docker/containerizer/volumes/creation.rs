@@ -4,8 +4,11 @@ use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::models::{HostConfig, Mount, MountVolumeOptions, VolumeCreateRequest};
-use mesita_api::task_labels::PROJECT;
+use mesita_api::docker::bound_folder;
+use mesita_api::task_labels::{CREATES_FOLDER, PROJECT};
 
+use super::data::in_directory;
+use super::scratch_mounts::part_of_volume;
 use super::{VolumeError, remove_one};
 use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
@@ -22,11 +25,26 @@ pub(in crate::containerizer) async fn apply_options(
 ) -> Result<Vec<String>, VolumeError> {
     let mut kept = Vec::new();
     for mount in host.mounts.iter().flatten() {
+        create_folder(mount).await?;
         if !try_apply_options(client, mount).await? {
             kept.extend(mount.target.clone());
         }
     }
     Ok(kept)
+}
+
+/// Creates the missing host folder of a volume that stands for a bind mount.
+async fn create_folder(mount: &Mount) -> Result<(), VolumeError> {
+    let Some(definition) = &mount.volume_options else { return Ok(()) };
+    let is_wanted = definition.labels.as_ref().is_some_and(|labels| labels.contains_key(CREATES_FOLDER));
+    let options = settings_of(definition).options;
+    let Some(folder) = bound_folder(&options).filter(|_| is_wanted) else { return Ok(()) };
+    let subpath = definition.subpath.clone().unwrap_or_default();
+    let create = move |folder: &std::path::Path| {
+        std::fs::create_dir_all(folder)?;
+        part_of_volume(folder, &subpath).map(drop)
+    };
+    in_directory(folder, create).await.map_err(|error| VolumeError::Folder(error.reason))
 }
 
 /// Does the work of [`apply_options`] for one mount. Returns false if its volume keeps other options than the defined ones.

@@ -11,13 +11,14 @@ use std::sync::{Mutex, Weak};
 use bollard::models::{ContainerState, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListVolumesOptionsBuilder};
 use mesita_agent::containerizer::KeptArchives;
-use mesita_api::docker::is_name;
+use mesita_api::docker::{bound_folder, is_name};
+use mesita_api::task_labels::BIND_OPTIONS;
 use mesita_api::volume_orders::TransferError;
 
 use super::creation::remove_with_stopped_users;
 use crate::containerizer::archives::load_kept_image;
 use crate::containerizer::containers::Shared;
-use crate::containerizer::labels;
+use crate::containerizer::{labels, policy};
 use crate::engine::volumes::VolumeSettings;
 use crate::engine::{Engine, ReadContainers as _, RegistryLogins, explain, find_image, if_present, pull_for};
 
@@ -27,6 +28,15 @@ pub struct EngineVolumes {
     engine: Engine,
     /// The containerizers of the node's agents. They know what its operator allows, and where images and files come from.
     pub(super) containerizers: Mutex<Vec<Weak<Shared>>>,
+}
+
+/// Where the files of a volume are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeDirectory {
+    /// In a directory of the engine.
+    OfEngine(PathBuf),
+    /// In the host folder that its options bind it to. The node lets containers mount that, and its path has no links.
+    HostFolder(PathBuf),
 }
 
 pub(super) fn no_answer(error: &bollard::errors::Error) -> TransferError {
@@ -53,16 +63,30 @@ impl EngineVolumes {
     ///
     /// # Errors
     /// The engine does not answer, or the data is not in a directory that this process sees.
-    pub async fn find(&self, name: &str) -> Result<Option<PathBuf>, TransferError> {
+    pub async fn find(&self, name: &str) -> Result<Option<VolumeDirectory>, TransferError> {
         // In a request to the engine, other names could mean another volume.
         if !is_name(name) {
             return Err(TransferError::lasting(format!("{name:?} is not the name of a volume")));
         }
         let found = if_present(self.client().await?.inspect_volume(name).await);
-        found.map_err(TransferError::passing)?.map(directory_of).transpose()
+        let Some(volume) = found.map_err(TransferError::passing)? else { return Ok(None) };
+        let settings = VolumeSettings::new(Some(volume.driver.clone()), volume.options.clone());
+        Ok(Some(match bound_folder(&settings.options).filter(|_| settings.driver.is_none()) {
+            Some(folder) => VolumeDirectory::HostFolder(self.allowed_folder(folder).await?),
+            None => VolumeDirectory::OfEngine(directory_of(volume)?),
+        }))
     }
 
-    /// Like [`Self::find`], but creates a missing volume with these labels.
+    /// Backups and restores reach only the folders that a container could mount.
+    async fn allowed_folder(&self, folder: &Path) -> Result<PathBuf, TransferError> {
+        let shared = self.containerizer().ok_or_else(|| TransferError::passing("its agent does not run"))?;
+        policy::check_device(folder, &shared.config)
+            .await
+            .map_err(|error| TransferError::lasting(error.to_string()))?;
+        Ok(folder.components().collect())
+    }
+
+    /// Like [`Self::find`], but creates a missing volume with these labels, and with the options in [`BIND_OPTIONS`].
     ///
     /// # Errors
     /// As for [`Self::find`].
@@ -70,19 +94,29 @@ impl EngineVolumes {
         &self,
         name: &str,
         labels: &BTreeMap<String, String>,
-    ) -> Result<PathBuf, TransferError> {
+    ) -> Result<VolumeDirectory, TransferError> {
         if let Some(directory) = self.find(name).await? {
             return Ok(directory);
         }
-        let request = VolumeCreateRequest {
-            name: Some(name.to_owned()),
-            labels: Some(HashMap::from_iter(labels.clone())),
-            ..Default::default()
+        let mut labels = HashMap::from_iter(labels.clone());
+        let options: BTreeMap<String, String> = match labels.remove(BIND_OPTIONS) {
+            Some(text) => {
+                serde_json::from_str(&text).map_err(|error| TransferError::lasting(error.to_string()))?
+            }
+            None => BTreeMap::new(),
         };
-        directory_of(self.client().await?.create_volume(request).await.map_err(|error| no_answer(&error))?)
+        let mut request =
+            VolumeCreateRequest { name: Some(name.to_owned()), labels: Some(labels), ..Default::default() };
+        if let Some(folder) = bound_folder(&options) {
+            in_directory(&self.allowed_folder(folder).await?, |folder| std::fs::create_dir_all(folder))
+                .await?;
+            request.driver_opts = Some(HashMap::from_iter(options));
+        }
+        self.client().await?.create_volume(request).await.map_err(|error| no_answer(&error))?;
+        self.find(name).await?.ok_or_else(|| TransferError::passing(format!("{name} was removed meanwhile")))
     }
 
-    /// The directories of all volumes whose files this process sees, or of those with a label (`NAME=VALUE`).
+    /// The engine's directories of all volumes whose files this process sees, or of those with a label (`NAME=VALUE`).
     ///
     /// # Errors
     /// The engine does not answer.

@@ -16,7 +16,7 @@ use mesita_api::secrets::secrets_of;
 use mesita_api::v1;
 use mesita_api::volume_orders::TransferError;
 
-use super::data::{EngineVolumes, in_directory};
+use super::data::{EngineVolumes, VolumeDirectory, in_directory};
 use crate::containerizer::binds::Bind;
 use crate::containerizer::container_plan::{self, ContainerPlan, SANDBOX_PATH};
 use crate::containerizer::containers::{DockerContainerizer, Shared, TaskContext};
@@ -54,13 +54,17 @@ impl EngineVolumes {
             mount.source = match self.find(name).await {
                 // The engine does not keep the files of this volume, so the copy does without them.
                 Err(error) if error.is_lasting => None,
-                found => found?.map(|path| path.display().to_string()),
+                found => {
+                    found?.map(|(VolumeDirectory::OfEngine(path) | VolumeDirectory::HostFolder(path))| {
+                        path.display().to_string()
+                    })
+                }
             };
         }
         Ok(settings)
     }
 
-    fn containerizer(&self) -> Option<Arc<Shared>> {
+    pub(super) fn containerizer(&self) -> Option<Arc<Shared>> {
         self.containerizers
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

@@ -94,7 +94,7 @@ fn scratch_mount(
 }
 
 /// The directory of a `subpath`, which an empty volume does not have yet. A link in the backup must not lead out of it.
-fn part_of_volume(root: &Path, subpath: &str) -> io::Result<PathBuf> {
+pub(super) fn part_of_volume(root: &Path, subpath: &str) -> io::Result<PathBuf> {
     let root = root.canonicalize()?;
     let owner = root.metadata()?;
     let mut path = root.clone();
@@ -106,7 +106,7 @@ fn part_of_volume(root: &Path, subpath: &str) -> io::Result<PathBuf> {
         }
         path = path.canonicalize()?;
         if !path.starts_with(&root) {
-            return Err(io::Error::other(format!("the subpath {subpath} leads out of the backup")));
+            return Err(io::Error::other(format!("the subpath {subpath} leads out of its volume")));
         }
     }
     Ok(path)

@@ -62,6 +62,11 @@ impl Services {
             Command::MeasureLoad { cpu_agents, ingress_agents } => {
                 effects.push(Effect::MeasureLoad { cpu_agents, ingress_agents })
             }
+            Command::InspectFolders { agents, paths } => {
+                let paths = Vec::from_iter(paths);
+                let ask = |agent_id| Effect::InspectFolders { agent_id, paths: paths.clone() };
+                effects.extend(agents.into_iter().map(ask));
+            }
             Command::WarnOperator(text) => effects.push(Effect::WarnOperator { text }),
         }
     }
@@ -163,6 +168,9 @@ impl Services {
         let mut has_new_scale = false;
         for (key, _, value) in old.operations().records().changes(new.operations().records()) {
             has_new_scale |= Records::is_scale(key);
+            if Records::is_folders(key) {
+                self.demand.on_relaxed_requirements();
+            }
             let before = key.strip_prefix(KEY_PREFIX).map(|name| (name, launch_conditions(self, name)));
             self.records.take_over(key, value.map(|text| text.as_str()));
             self.records.volumes_of(key).iter().for_each(|name| self.operations.note_volume(name));
@@ -226,6 +234,7 @@ impl Services {
     pub fn set_copy_records(&mut self, is_supported: bool) {
         if is_supported && !std::mem::replace(&mut self.has_copy_records, true) {
             volume_names(self).iter().for_each(|name| self.operations.note_volume(name));
+            self.operations.note_records();
         }
     }
 

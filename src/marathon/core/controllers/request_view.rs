@@ -82,6 +82,11 @@ impl<'a> RequestView<'a> {
         mesita_controllers::give_up_unplaced(self.0, volume)
     }
 
+    /// The update that lets services start without the data that they had in a host folder.
+    pub fn give_up_folder(&self, path: &str) -> Option<OperationsUpdate> {
+        mesita_controllers::give_up_folder(self.0, path.as_ref())
+    }
+
     /// Answers the request to begin a transfer. `load` is the command that loads its dump.
     ///
     /// # Errors

@@ -226,6 +226,17 @@ impl ServiceLoop {
         });
     }
 
+    pub(super) fn inspect_folders(&self, term: &Term, agent_id: String, paths: Vec<std::path::PathBuf>) {
+        let workers = self.master.workers.clone();
+        term.await_input(async move {
+            let answer = workers?.inspect_folders(&agent_id, paths).await;
+            let answer = answer.inspect_err(
+                |error| tracing::debug!(agent = %agent_id, %error, "a node does not report its folders"),
+            );
+            Some(Input::FoldersInspected { contents: answer.ok(), agent_id })
+        });
+    }
+
     /// A node that does not answer is missing in the sample, and the core then removes no instance.
     pub(super) fn measure_load(
         &self,

@@ -54,7 +54,7 @@ fn reservation_users(context: RequestContext<'_>) -> BTreeMap<&str, &str> {
 }
 
 /// Gives up the data in a volume, so that its apps may start on another machine. A persistent volume is destroyed; any
-/// other stays where it is.
+/// other stays where it is. The name can also be the path of a host folder.
 pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Proposal, MarathonError> {
     if let Some(transfer) = context.core.view().transfer_of(name) {
         let number = transfer.number;
@@ -72,7 +72,9 @@ pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Proposal
     } else if context.state.volumes().contains_key(name) {
         let user = context.core.volume_users().get(name).copied();
         (Command::ForgetVolume { name: name.to_owned() }, user, "stop its app first")
-    } else if let Some(update) = context.core.view().give_up_unplaced(name) {
+    } else if let Some(update) =
+        context.core.view().give_up_unplaced(name).or_else(|| context.core.view().give_up_folder(name))
+    {
         (Command::Operations(Box::new(update)), None, "")
     } else {
         return Err(MarathonError::NotFound(format!("Volume '{name}' does not exist")));

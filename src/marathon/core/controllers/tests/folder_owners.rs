@@ -113,11 +113,31 @@ fn copies_on_different_nodes_have_different_folders() {
     assert!(check(&script, "db", &["data /srv/a"]).is_err());
 }
 
-#[test]
-fn a_backup_of_a_volume_that_the_engine_does_not_keep_is_rejected_on_nodes() {
-    let mut service = bound("db", "/srv/a");
+fn with_backup(mut service: ServiceDefinition) -> ServiceDefinition {
     let policy = json!([{ "volume": "data", "to": "node:node-c", "schedule": "@daily" }]);
     service.app["labels"][BACKUPS] = json!(policy.to_string());
+    service
+}
+
+#[test]
+fn a_folder_with_a_backup_is_not_swapped_for_another_one() {
+    let saved = |folder| with_backup(bound("db", folder));
+    for (deployed, remedy) in [
+        (with("db", &["data /srv/a"]), "deploy it without its backup first"),
+        (saved("/srv/a"), "give the volume another name"),
+    ] {
+        let script = nodes(&[deployed.app]);
+        assert_eq!(check_with(&script, saved("/srv/a"), &RealPaths::default()), Ok(Vec::new()));
+        let refusal = check_with(&script, saved("/ci/a"), &RealPaths::default()).expect_err("another folder");
+        assert!(refusal.contains("has its data in /srv/a") && refusal.ends_with(remedy), "{refusal}");
+    }
+}
+
+#[test]
+fn a_backup_of_a_volume_that_no_node_can_read_is_rejected_on_nodes() {
+    let mut service = with_backup(bound("db", "/srv/a"));
+    service.app["container"]["docker"]["parameters"][0]["value"] =
+        json!("type=volume,source=data,target=/data,volume-opt=type=nfs,volume-opt=device=:/a");
     let refusal =
         check_with(&nodes(&[]), service.clone(), &RealPaths::default()).expect_err("it cannot work");
     assert!(refusal.contains("the declared backup of data can never work"), "{refusal}");

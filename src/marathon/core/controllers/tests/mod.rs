@@ -9,6 +9,7 @@ mod copies;
 mod declared_backups;
 mod dumps;
 mod folder_owners;
+mod folders;
 mod inputs;
 mod jobs;
 mod operations;
