@@ -436,3 +436,90 @@ async fn a_change_in_a_large_cluster_looks_at_few_agents_and_still_finds_the_onl
     assert_eq!(cluster.tasks().len(), AGENTS + 1);
     cluster.shutdown().await.expect("nothing is left");
 }
+
+fn process_app(cmd: &str) -> serde_json::Value {
+    json!({ "id": "/s", "cmd": cmd, "cpus": 0.1, "mem": 16, "backoffSeconds": 0, "taskKillGracePeriodSeconds": 30 })
+}
+
+#[tokio::test]
+async fn a_program_that_ends_at_once_is_never_healthy() {
+    let cluster = Cluster::builder().executor(Executor::Process).start().await.expect("a cluster");
+    for cmd in ["exec /no/such/program", "sleep 0.1; exit 1"] {
+        cluster.deploy(process_app(cmd)).await.expect("accepted");
+        let error = cluster.wait_healthy("/s", Duration::from_secs(2)).await.expect_err(cmd);
+        assert!(format!("{error:?}").starts_with("waited 2000 ms for /s to be healthy\n- "), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_wait_is_for_the_successor_of_a_killed_process_and_that_gets_sigterm_at_the_end() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).expect(name);
+    let cluster = Cluster::builder().executor(Executor::Process).start().await.expect("a cluster");
+    let cmd = format!(
+        "cd {}; trap 'echo saved >end; exit' TERM; echo $$ >pid; sleep 1000 & wait",
+        folder.path().display()
+    );
+    cluster.deploy(process_app(&cmd)).await.expect("accepted");
+    cluster.wait_healthy("/s", DEADLINE).await.expect("healthy");
+    let first = read("pid");
+    let pid = nix::unistd::Pid::from_raw(first.trim().parse().expect("a number"));
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("killed");
+    cluster.wait_healthy("/s", DEADLINE).await.expect("healthy");
+    assert_ne!(read("pid"), first);
+    cluster.shutdown().await.expect("nothing is left");
+    assert_eq!(read("end"), "saved\n");
+}
+
+#[tokio::test]
+async fn a_task_of_a_killed_agent_is_not_healthy() {
+    let cluster = Cluster::builder().without_sockets().start().await.expect("a cluster");
+    web(&cluster, 1).await;
+    cluster.kill(Part::Agent(0)).await.expect("it runs");
+    cluster.wait_healthy("/web", Duration::from_millis(200)).await.expect_err("its agent is gone");
+}
+
+#[tokio::test]
+async fn agents_have_host_names_and_attributes() {
+    let builder = || Cluster::builder().agents(3).without_sockets();
+    let cluster = builder().agent_attributes(1, "zone:east").start().await.expect("a cluster");
+    for (id, constraint, expected) in [
+        ("unique", json!(["hostname", "UNIQUE"]), vec![0, 1, 2]),
+        ("named", json!(["hostname", "IS", "agent-2"]), vec![2, 2]),
+        ("zoned", json!(["zone", "IS", "east"]), vec![1, 1]),
+    ] {
+        let app = json!({ "id": id, "cmd": "x", "cpus": 0.1, "mem": 16, "instances": expected.len(), "constraints": [constraint] });
+        cluster.deploy(app).await.expect("accepted");
+        cluster.wait_healthy(id, DEADLINE).await.expect("healthy");
+        let own = cluster.tasks().into_iter().filter(|task| task.id().starts_with(id));
+        assert_eq!(Vec::from_iter(own.map(|task| task.agent())), expected);
+    }
+    let by_address =
+        json!({ "id": "/old", "cmd": "x", "mem": 16, "constraints": [["hostname", "LIKE", "127.*"]] });
+    cluster.deploy(by_address).await.expect("accepted");
+    cluster.wait_healthy("/old", DEADLINE).await.expect("healthy");
+    let refusal = builder().agent_attributes(3, "zone:west").start().await.err().expect("no such agent");
+    assert!(refusal.to_string().contains("there is no agent 3"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_scheduler_follows_the_redirect_to_the_leader() {
+    use mesita::client::http::{HttpClient, HttpScheduler};
+
+    let cluster = Cluster::builder().masters(3).start().await.expect("a cluster");
+    let follower = (cluster.wait_leader(DEADLINE).await.expect("a leader") + 1) % 3;
+    let client = HttpClient::new(&cluster.master_urls()[follower], DEADLINE).expect("an address");
+    let api = std::sync::Arc::new(HttpScheduler::new(client));
+    let subscribe_and_call = async || {
+        let info = mesita::api::v1::FrameworkInfo { name: "f".to_owned(), ..Default::default() };
+        let mut framework = mesita::client::Framework::subscribe(api.clone(), info)
+            .await
+            .map_err(|error| error.to_string())?;
+        framework.next_event().await;
+        framework.teardown().await.map_err(|error| error.to_string())
+    };
+    cluster
+        .wait_for("a subscription through a follower", DEADLINE, subscribe_and_call)
+        .await
+        .expect("redirected");
+}

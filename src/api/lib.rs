@@ -10,6 +10,8 @@ pub mod config;
 mod error;
 pub mod interfaces;
 pub mod marathon;
+#[doc(hidden)]
+pub mod members;
 mod mesos;
 mod network;
 pub mod resources;

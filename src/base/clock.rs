@@ -14,6 +14,18 @@ pub async fn sleep_until(deadline: Option<tokio::time::Instant>) {
     }
 }
 
+/// Whether a test has stopped the clock of the current runtime, as `tokio::time::pause` does. Its timers then fire as soon as the
+/// runtime is idle.
+#[must_use]
+pub fn is_paused() -> bool {
+    let before = tokio::time::Instant::now();
+    let real = SystemClock::new();
+    while real.start.elapsed().is_zero() {
+        std::hint::spin_loop();
+    }
+    tokio::time::Instant::now() == before
+}
+
 /// The system's monotonic and wall clocks.
 #[derive(Debug)]
 pub struct SystemClock {

@@ -16,12 +16,12 @@ use mesita_api::ApiError;
 use mesita_api::config::{MASTER_PORT, PEER_PORT};
 use mesita_api::documents::Document;
 pub use mesita_api::http_names::{AGENTS_PATH, CALLER_IN_CONTAINER, FORWARD, OWN_TOKEN, TOKEN_FILE};
-use mesita_api::interfaces::{OperatorApi, Principal, RecordStream, SchedulerApi, SubscriptionStream};
+use mesita_api::interfaces::{OperatorApi, Principal, RecordStream};
 use mesita_api::json::{self, Json};
 use mesita_api::negotiate::Encoding;
 use mesita_api::pieces::Pieces;
 use mesita_api::recordio::Decoder;
-use mesita_api::v1::{agent, master, scheduler};
+use mesita_api::v1::{agent, master};
 use mesita_base::exhaustion::Exhaustion;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::AgentId;
@@ -32,11 +32,12 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::dialer::{Connector, Dialer};
+pub use super::http_scheduler::HttpScheduler;
 use super::token::bearer;
 pub use super::token::{FindToken, Token};
 
 /// Events that a client buffers for a slow reader. The server closes the stream of a reader that stays too slow.
-const EVENT_BUFFER: usize = 1_024;
+pub(super) const EVENT_BUFFER: usize = 1_024;
 
 /// How long a client keeps an idle connection. Servers keep it longer, so that they do not close it just when the
 /// client uses it again.
@@ -59,7 +60,7 @@ pub struct HttpClient {
     /// The beginning of the URL of each request.
     pub(super) base: String,
     /// What messages call the server.
-    shown_base: String,
+    pub(super) shown_base: String,
     pub(super) timeout: Duration,
     client: Client<tls_client::Connector<Connector>, Full<Bytes>>,
     /// Opens the connections of requests whose bodies are streams.
@@ -378,45 +379,6 @@ pub(super) fn parse<M: Json>(reply: &Reply) -> Result<M, ApiError> {
 /// A Mesos message as the body of a request.
 pub(super) fn content_of<M: Json>(message: &M) -> Option<Content> {
     Some((JSON, json::to_string(message).into()))
-}
-
-/// The scheduler API over HTTP.
-#[derive(Clone, Debug)]
-pub struct HttpScheduler {
-    client: HttpClient,
-}
-
-impl HttpScheduler {
-    /// The scheduler API of an address.
-    #[must_use]
-    pub fn new(client: HttpClient) -> Self {
-        Self { client }
-    }
-}
-
-#[async_trait]
-impl SchedulerApi for HttpScheduler {
-    async fn subscribe(
-        &self,
-        call: scheduler::Call,
-        _principal: Principal,
-    ) -> Result<SubscriptionStream<scheduler::Event>, ApiError> {
-        let response = self.client.open_stream("/api/v1/scheduler", &call).await?;
-        let stream_id = response.headers().get("Mesos-Stream-Id").and_then(|value| value.to_str().ok());
-        let stream_id = stream_id.unwrap_or_default().to_owned();
-        let (events, receiver) = mpsc::channel(EVENT_BUFFER);
-        let reading = tokio::spawn(read_events(response.into_body(), events));
-        Ok(SubscriptionStream { stream_id, events: receiver, guard: Box::new(EventReader(reading)) })
-    }
-
-    async fn call(
-        &self,
-        call: scheduler::Call,
-        stream_id: Option<String>,
-        _principal: Principal,
-    ) -> Result<(), ApiError> {
-        self.client.call("/api/v1/scheduler", &call, stream_id.as_deref()).await.map(drop)
-    }
 }
 
 /// Stops reading events when it is dropped, which closes the connection.

@@ -4,12 +4,16 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mesita_api::agent_names::HOST_NAME;
 use mesita_api::config::{DataDir, FAKE_RESOURCES, HostAccess, NodeConfig};
-use mesita_api::resources::Resources;
-use mesita_node::BoundListeners;
+use mesita_api::resources::{Resources, attributes};
+use mesita_node::{AgentAttributes, BoundListeners};
 
 use super::handle::{self, Cluster, Options};
 use super::{BlockingCluster, ClusterError, Executor};
+
+/// The longest time that tasks get between SIGTERM and SIGKILL when the cluster stops.
+const STOP_GRACE: Duration = Duration::from_secs(3);
 
 /// Settings of a cluster. The default is one master, one agent, the fake executor, and state in memory.
 #[derive(Debug)]
@@ -17,6 +21,8 @@ pub struct Builder {
     masters: usize,
     agents: usize,
     resources: Option<String>,
+    /// As text, each with the number of its agent.
+    attributes: Vec<(usize, String)>,
     executor: Executor,
     data_dir: DataDir,
     launcher: Option<PathBuf>,
@@ -33,6 +39,7 @@ impl Default for Builder {
             masters: 1,
             agents: 1,
             resources: None,
+            attributes: Vec::new(),
             executor: Executor::Fake,
             data_dir: DataDir::Ephemeral,
             launcher: None,
@@ -67,6 +74,15 @@ impl Builder {
         self
     }
 
+    /// Attributes of agent `number`, counted from 0, as `zone:east;rack:2`. Constraints can name them.
+    ///
+    /// Each agent also has a host name for the constraint field `hostname`: `agent-0`, `agent-1` and so on. Its address is 127.0.0.1.
+    #[must_use]
+    pub fn agent_attributes(mut self, number: usize, text: impl Into<String>) -> Self {
+        self.attributes.push((number, text.into()));
+        self
+    }
+
     /// The executor that runs the tasks.
     #[must_use]
     pub fn executor(mut self, executor: Executor) -> Self {
@@ -81,10 +97,8 @@ impl Builder {
         self
     }
 
-    /// Path of the `mesita` program, which becomes the launcher of process tasks. After a `kill -9` of this process,
-    /// the launcher ends every process of every task. Without this setting, a thread of this process is the launcher.
-    /// Then a `kill -9` ends only the first process of each task. The others run on until a cluster starts on the
-    /// same data directory, or until `mesita reap` ends them.
+    /// Path of the `mesita` program, which becomes the launcher of process tasks, and adopts their orphaned processes. Without
+    /// this setting, a thread of this process is the launcher.
     #[must_use]
     pub fn launcher(mut self, program: impl Into<PathBuf>) -> Self {
         self.launcher = Some(program.into());
@@ -149,7 +163,8 @@ impl Builder {
     /// A setting is not valid, or a part did not start. Nothing is left running then.
     pub async fn start(mut self) -> Result<Cluster, ClusterError> {
         let bound_listeners = std::mem::take(&mut self.bound_listeners);
-        let options = Options { bound_listeners, keeps_on_failure: self.keeps_on_failure };
+        let attributes = self.attributes_by_agent()?;
+        let options = Options { bound_listeners, attributes, keeps_on_failure: self.keeps_on_failure };
         let config = self.config()?;
         handle::start(config, options).await
     }
@@ -160,6 +175,21 @@ impl Builder {
     /// As [`Builder::start`].
     pub fn start_blocking(self) -> Result<BlockingCluster, ClusterError> {
         BlockingCluster::start(self)
+    }
+
+    fn attributes_by_agent(&self) -> Result<AgentAttributes, ClusterError> {
+        let names = (0..self.agents).map(|number| (number, format!("{HOST_NAME}:agent-{number}")));
+        let mut all = AgentAttributes::new();
+        for (number, text) in names.chain(self.attributes.iter().cloned()) {
+            if number >= self.agents {
+                return Err(ClusterError::Invalid(format!(
+                    "there is no agent {number}; agents count from 0"
+                )));
+            }
+            let invalid = |error| ClusterError::Invalid(format!("the attributes of agent {number}: {error}"));
+            all.entry(number).or_default().extend(attributes::parse(&text).map_err(invalid)?);
+        }
+        Ok(all)
     }
 
     fn config(self) -> Result<NodeConfig, ClusterError> {
@@ -187,8 +217,8 @@ impl Builder {
             config.agent_unreachable_after = Duration::from_secs(2);
             config.agent_reregister_timeout = Duration::from_secs(5);
         }
-        // Kill tasks at once when the cluster stops, so that tests do not wait for them.
-        config.stop_grace = Duration::ZERO;
+        // A real task may have something to write at its end, such as coverage data.
+        config.stop_grace = if self.executor == Executor::Fake { Duration::ZERO } else { STOP_GRACE };
         Ok(config)
     }
 }

@@ -17,6 +17,7 @@ pub struct Events {
     journal: Journal,
     logs: Logs,
     next: usize,
+    runtime: tokio::runtime::Handle,
 }
 
 impl Events {
@@ -38,8 +39,8 @@ impl Events {
                 }
             }
         };
-        let waited = tokio::time::timeout(within, looking).await;
-        waited.map_err(|_| WaitError {
+        let waited = super::real_time::timeout(&self.runtime, within, looking).await;
+        waited.ok_or_else(|| WaitError {
             what: "an event".to_owned(),
             within,
             reasons: vec!["no event matched".to_owned()],
@@ -59,7 +60,12 @@ impl Cluster {
     #[must_use]
     pub fn events(&self) -> Events {
         let journal = self.fault_injector.journal().clone();
-        Events { next: journal.count(), logs: self.logs.clone(), journal }
+        Events {
+            next: journal.count(),
+            logs: self.logs.clone(),
+            runtime: self.thread.runtime.clone(),
+            journal,
+        }
     }
 
     /// The events until now, oldest first: at most the last 10,000.

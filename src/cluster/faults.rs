@@ -144,7 +144,8 @@ impl Cluster {
 
     /// The tasks that the leader counts as running. Empty if no master answers.
     pub(super) async fn running_tasks(&self) -> Vec<v1::Task> {
-        let Ok(Ok(listed)) = tokio::time::timeout(LIST_TIMEOUT, self.listed_tasks()).await else {
+        let listing = super::real_time::timeout(&self.thread.runtime, LIST_TIMEOUT, self.listed_tasks());
+        let Some(Ok(listed)) = listing.await else {
             return Vec::new();
         };
         let mut tasks = listed.tasks;

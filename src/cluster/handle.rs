@@ -2,20 +2,23 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc as blocking};
 use std::time::Duration;
 
 use mesita_api::config::NodeConfig;
 use mesita_api::interfaces::{DirectoryApi, LocalConnector, MarathonApi, OperatorApi, SchedulerApi};
 use mesita_api::marathon::{Mode, Request};
 use mesita_base::future::BoxFuture;
-use mesita_node::{Addresses, BoundListeners, Failure, FaultInjector, Node, Part};
+use mesita_node::{Addresses, AgentAttributes, BoundListeners, Failure, FaultInjector, Node, Part};
 use serde_json::Value;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::faults::{EndedTasks, SurvivingTasks};
 use super::logs::{Logs, written_last};
-use super::{Builder, ClusterError};
+use super::waits::RunningSince;
+use super::watchdog::Watchdog;
+use super::{Builder, ClusterError, Executor};
 
 /// How long the agents may take to register.
 const AGENTS_DEADLINE: Duration = Duration::from_secs(20);
@@ -41,12 +44,38 @@ pub struct Cluster {
     is_kept: Arc<AtomicBool>,
     keeps_on_failure: bool,
     pub(super) root: PathBuf,
-    #[cfg(feature = "compose")]
-    pub(super) executor: super::Executor,
-    /// Sends requests to the cluster's thread. Dropping the sender stops the cluster.
-    requests: Option<mpsc::Sender<NodeRequest>>,
-    ended: Mutex<blocking::Receiver<()>>,
+    pub(super) executor: Executor,
+    pub(super) running_since: RunningSince,
+    /// Each project of the cluster shares it.
+    pub(super) thread: Arc<ClusterThread>,
     result: Option<oneshot::Receiver<Result<(), ClusterError>>>,
+}
+
+/// Stops the cluster when it is dropped, and waits for that.
+pub(super) struct ClusterThread {
+    /// Sends requests to the thread. Dropping the sender stops the cluster.
+    requests: Mutex<Option<mpsc::Sender<NodeRequest>>>,
+    ended: Mutex<blocking::Receiver<()>>,
+    /// The runtime of the thread. Its clock runs even if the test has paused its own.
+    pub(super) runtime: Handle,
+}
+
+impl ClusterThread {
+    fn requests(&self) -> MutexGuard<'_, Option<mpsc::Sender<NodeRequest>>> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for ClusterThread {
+    fn drop(&mut self) {
+        drop(self.requests().take());
+        // The channel closes when the thread is done. After the deadline the thread is left running, which is better
+        // than a test that hangs.
+        let ended = self.ended.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if ended.recv_timeout(DROP_DEADLINE) == Err(blocking::RecvTimeoutError::Timeout) {
+            tracing::error!("a cluster did not stop in time");
+        }
+    }
 }
 
 /// A request to the cluster's thread, which calls it with the node.
@@ -61,6 +90,7 @@ struct Running {
     directory: Arc<dyn DirectoryApi>,
     fault_injector: FaultInjector,
     root: PathBuf,
+    runtime: Handle,
 }
 
 impl Cluster {
@@ -145,7 +175,8 @@ impl Cluster {
         let restart = Vec::new();
         let request =
             Request::PutApps { apps, mode: Mode::Update, path_names_app: false, force: true, restart };
-        match self.marathon().call(request, None).await {
+        let marathon = self.marathon();
+        match super::real_time::with_timers_of(&self.thread.runtime, marathon.call(request, None)).await {
             Ok(_) => Ok(()),
             Err(refusal) => Err(ClusterError::Invalid(format!("the service was refused: {refusal}"))),
         }
@@ -162,21 +193,23 @@ impl Cluster {
         &self,
         ask: impl for<'a> FnOnce(&'a mut Node) -> BoxFuture<'a, T> + Send + 'static,
     ) -> Result<T, ClusterError> {
-        ask_node(self.requests.clone(), ask).await
+        let requests = self.thread.requests().clone();
+        ask_node(requests, ask).await
     }
 
     /// A way to the node that does not keep the cluster running.
     #[cfg(feature = "compose")]
     pub(super) fn weak_requests(&self) -> Option<mpsc::WeakSender<NodeRequest>> {
-        self.requests.as_ref().map(mpsc::Sender::downgrade)
+        self.thread.requests().as_ref().map(mpsc::Sender::downgrade)
     }
 
-    /// Ends every task, agent and master.
+    /// Ends every task, agent and master, even if a project of the cluster still exists. A task gets SIGTERM, and is killed after
+    /// its grace period, or after three seconds.
     ///
     /// # Errors
     /// A part failed while the cluster ran, or some tasks, threads or files are left.
     pub async fn shutdown(mut self) -> Result<(), ClusterError> {
-        drop(self.requests.take());
+        drop(self.thread.requests().take());
         let lost = || ClusterError::Left(vec!["the cluster's thread ended unexpectedly".to_owned()]);
         match self.result.take() {
             Some(result) => result.await.unwrap_or_else(|_| Err(lost())),
@@ -213,13 +246,6 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.print_failure();
         }
-        drop(self.requests.take());
-        // The channel closes when the thread is done. After the deadline the thread is left running, which is better
-        // than a test that hangs.
-        let ended = self.ended.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if ended.recv_timeout(DROP_DEADLINE) == Err(blocking::RecvTimeoutError::Timeout) {
-            tracing::error!("a cluster did not stop in time");
-        }
     }
 }
 
@@ -245,12 +271,12 @@ pub(super) async fn ask_node<T: Send + 'static>(
 #[derive(Default)]
 pub(super) struct Options {
     pub(super) bound_listeners: BoundListeners,
+    pub(super) attributes: AgentAttributes,
     pub(super) keeps_on_failure: bool,
 }
 
 /// Starts a node on a runtime and thread of its own.
 pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluster, ClusterError> {
-    #[cfg(feature = "compose")]
     let executor = config.executor;
     let logs = Logs::new();
     let is_kept = Arc::new(AtomicBool::new(false));
@@ -261,6 +287,7 @@ pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluste
     let arguments = ThreadArguments {
         config,
         bound_listeners: options.bound_listeners,
+        attributes: options.attributes,
         logs: logs.clone(),
         is_kept: Arc::clone(&is_kept),
         keeps_on_failure: options.keeps_on_failure,
@@ -290,10 +317,13 @@ pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluste
         is_kept,
         keeps_on_failure: options.keeps_on_failure,
         root: running.root,
-        #[cfg(feature = "compose")]
         executor,
-        requests: Some(requests),
-        ended: Mutex::new(ended),
+        running_since: RunningSince::default(),
+        thread: Arc::new(ClusterThread {
+            requests: Mutex::new(Some(requests)),
+            ended: Mutex::new(ended),
+            runtime: running.runtime,
+        }),
         result: Some(result),
     })
 }
@@ -302,6 +332,7 @@ pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluste
 struct ThreadArguments {
     config: NodeConfig,
     bound_listeners: BoundListeners,
+    attributes: AgentAttributes,
     logs: Logs,
     is_kept: Arc<AtomicBool>,
     keeps_on_failure: bool,
@@ -336,16 +367,19 @@ async fn run_node(
     received: mpsc::Receiver<NodeRequest>,
 ) -> Result<(), ClusterError> {
     let wanted = arguments.config.agents;
-    let mut node =
-        match Box::pin(Node::start_with_listeners(arguments.config, arguments.bound_listeners)).await {
-            Ok(node) => node,
-            Err(error) => {
-                let failure = ClusterError::Start(error.to_string());
-                // Sending fails if the caller of `start` no longer waits.
-                let _ = ready.send(Err(failure.clone()));
-                return Err(failure);
-            }
-        };
+    let executor = arguments.config.executor;
+    let grace = arguments.config.stop_grace;
+    let starting = Node::start_embedded(arguments.config, arguments.bound_listeners, arguments.attributes);
+    let mut node = match Box::pin(starting).await {
+        Ok(node) => node,
+        Err(error) => {
+            let failure = ClusterError::Start(error.to_string());
+            // Sending fails if the caller of `start` no longer waits.
+            let _ = ready.send(Err(failure.clone()));
+            return Err(failure);
+        }
+    };
+    let watchdog = Watchdog::start(node.data_dir(), executor);
     let registered = node.wait_for_agents(AGENTS_DEADLINE).await.map_err(|registered| ClusterError::Agents {
         registered,
         wanted,
@@ -359,6 +393,7 @@ async fn run_node(
         directory: node.directory(),
         fault_injector: node.fault_injector(),
         root: node.data_dir().to_owned(),
+        runtime: Handle::current(),
     });
     let all_well = running.is_ok();
     // Sending fails if the caller of `start` no longer waits. Then the request channel is closed, and the node stops.
@@ -368,7 +403,10 @@ async fn run_node(
     if arguments.is_kept.load(Ordering::Acquire) || arguments.keeps_on_failure && failure.is_some() {
         node.keep();
     }
-    let left = Box::pin(node.stop(std::future::pending())).await;
+    let left = Box::pin(node.stop(tokio::time::sleep(grace))).await;
+    if let Some(watchdog) = watchdog {
+        watchdog.dismiss();
+    }
     match (failure, left) {
         (Some(failure), _) => Err(failure),
         (None, Err(left)) => Err(ClusterError::Left(left)),

@@ -22,9 +22,9 @@
 //! many clusters, and tests can run in parallel. Dropping a cluster ends every task and waits for its thread, within
 //! a deadline. That also works in a panic and outside of any runtime.
 //!
-//! [`Executor::Process`] and [`Executor::Docker`] run real tasks. If the test program gets a SIGKILL, every process
-//! of these process tasks ends only if the `mesita` program is their launcher ([`Builder::launcher`]). Without it
-//! only the first process of each task ends, and `mesita reap` ends the others.
+//! [`Executor::Process`] and [`Executor::Docker`] run real tasks. Nothing of them outlives the test program, even after Ctrl-C or
+//! `kill -9`, or with a cluster in a `static`: a second process of the same program waits for its end, and then removes the
+//! processes, containers, networks, volumes and temporary files. That process never runs your `main`.
 //!
 //! # Services
 //!
@@ -116,7 +116,9 @@ mod handle;
 mod logs;
 #[cfg(feature = "compose")]
 mod projects;
+mod real_time;
 mod waits;
+mod watchdog;
 
 pub use blocking::BlockingCluster;
 #[cfg(feature = "compose")]

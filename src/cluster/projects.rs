@@ -25,6 +25,9 @@ impl Cluster {
     /// Starts a copy of a compose project that no other test shares, and returns when each service is healthy or has
     /// completed. `options` is a compose file, a folder with one, or [`ProjectOptions`]. The guide is in [`cluster`](super).
     ///
+    /// The project keeps the cluster running, even if this value is dropped. In the command of `mesita fault explore`, it is the
+    /// explored copy.
+    ///
     /// # Errors
     /// The cluster does not have [`Executor::Docker`], the files have mistakes, an image cannot be had, or a service fails or
     /// takes too long. The error says why, and nothing of the project is left.
@@ -39,7 +42,8 @@ impl Cluster {
             data_dir: self.root.clone(),
             reporter: Arc::new(TestOutput),
         };
-        Box::pin(mesita_testkit::up(&cluster, options.into())).await
+        let project = Box::pin(mesita_testkit::up(&cluster, options.into())).await?;
+        Ok(project.keeping(Arc::clone(&self.thread) as _))
     }
 
     /// Ends the agent with this number, from 0, and all its containers, as if its machine had lost power. Healing the result

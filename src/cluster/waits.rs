@@ -1,20 +1,29 @@
 //! Waits until a condition is true, and explains a wait that takes too long.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mesita_api::interfaces::AgentApi;
 use mesita_api::marathon::{Embed, Explanation, Request};
 use mesita_api::tasks::sandbox;
 use mesita_api::v1::master;
+use mesita_base::clock::SystemClock;
+use mesita_base::time::{Clock as _, Mono};
 use mesita_messages::listed::{ListedApp, readable_part};
 use mesita_messages::tasks::TaskFailure;
 
 use super::logs::TASK_LINES;
-use super::{Cluster, ClusterError, Part, events};
+use super::real_time::{self, with_timers_of};
+use super::{Cluster, ClusterError, Executor, Part, events};
 
 /// Interval between checks of a condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// How long a real task without a health check must have run. A program that cannot start usually runs for a moment.
+const MIN_RUN_TIME: Duration = Duration::from_secs(1);
+/// How long real tasks must stay healthy during a wait. The end of a process that was just killed takes a moment to arrive.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// Lines of the cluster's log in a [`WaitError`].
 pub(super) const LOG_LINES: usize = 20;
 /// Running tasks of a service whose last output a [`WaitError`] has.
@@ -23,7 +32,7 @@ const REPORTED_TASKS: usize = 2;
 const CHUNK_BYTES: u64 = 64 * 1024;
 
 /// A condition did not become true in time.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("waited {} ms for {what}{}", .within.as_millis(), self.details())]
 pub struct WaitError {
     /// The condition, in words.
@@ -37,6 +46,32 @@ pub struct WaitError {
     /// The last lines of the cluster's log. For a service also the last output of its tasks: of the last one that
     /// ended, and of some that run.
     pub logs: Vec<String>,
+}
+
+/// `unwrap` prints this form, so it has readable lines.
+impl fmt::Debug for WaitError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+/// When the waits first saw each task run.
+#[derive(Debug, Default)]
+pub(super) struct RunningSince {
+    clock: SystemClock,
+    /// By the ids of the app and the task.
+    tasks: Mutex<BTreeMap<String, BTreeMap<String, Mono>>>,
+}
+
+impl RunningSince {
+    /// Notes all running tasks of an app. Returns for how long the youngest has been seen.
+    fn shortest_run(&self, app: &str, running: &[String]) -> Duration {
+        let now = self.clock.now().mono;
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = tasks.entry(app.to_owned()).or_default();
+        *known = running.iter().map(|id| (id.clone(), known.get(id).copied().unwrap_or(now))).collect();
+        known.values().map(|since| now.since(*since)).min().unwrap_or(Duration::MAX)
+    }
 }
 
 impl WaitError {
@@ -64,16 +99,18 @@ impl Cluster {
     }
 
     /// Waits until a service has no unfinished deployment and all its instances run. If it has health checks, all
-    /// instances must also be healthy.
+    /// instances must also be healthy. Without one, a real task must have run for a second. A task does not count while its
+    /// agent is killed.
     ///
     /// # Errors
     /// This takes longer than `within`. The error says what the service waits for.
     pub async fn wait_healthy(&self, app: &str, within: Duration) -> Result<(), WaitError> {
         let id = format!("/{}", app.trim_start_matches('/'));
         let what = format!("{id} to be healthy");
-        let mut waited = self.wait(&what, within, || self.is_healthy(&id)).await;
+        let runtime = &self.thread.runtime;
+        let mut waited = self.wait(&what, within, || with_timers_of(runtime, self.stays_healthy(&id))).await;
         if let Err(error) = &mut waited {
-            error.logs.extend(self.last_output(&id).await);
+            error.logs.extend(with_timers_of(runtime, self.last_output(&id)).await);
         }
         waited
     }
@@ -124,7 +161,9 @@ impl Cluster {
     /// The tasks that the leader knows.
     pub(super) async fn listed_tasks(&self) -> Result<master::response::GetTasks, String> {
         let call = master::Call { r#type: Some(master::call::Type::GetTasks.into()), ..Default::default() };
-        let answer = self.operator().call(call, None).await.map_err(|error| error.to_string())?;
+        let operator = self.operator();
+        let answer = with_timers_of(&self.thread.runtime, operator.call(call, None)).await;
+        let answer = answer.map_err(|error| error.to_string())?;
         Ok(answer.and_then(|answer| answer.get_tasks).unwrap_or_default())
     }
 
@@ -157,7 +196,7 @@ impl Cluster {
                 Err(vec![format!("{active} of {wanted} agents are connected")])
             }
         };
-        self.wait("all agents to connect", within, check).await
+        self.wait("all agents to connect", within, || with_timers_of(&self.thread.runtime, check())).await
     }
 
     /// The last lines of output of a service's tasks: of the last one that ended, and of some that run.
@@ -180,24 +219,50 @@ impl Cluster {
         words
     }
 
-    async fn is_healthy(&self, id: &str) -> Result<(), Vec<String>> {
-        let tasks = !self.ended_tasks.ids().is_empty();
-        let embed = Embed { last_failure: true, tasks, pods_as_apps: true, ..Embed::default() };
+    async fn stays_healthy(&self, id: &str) -> Result<(), Vec<String>> {
+        let tasks = self.healthy_tasks(id).await?;
+        if self.executor == Executor::Fake {
+            return Ok(());
+        }
+        tokio::time::sleep(SETTLE_TIME).await;
+        if self.healthy_tasks(id).await? != tasks {
+            return Err(vec!["a task has just been replaced".to_owned()]);
+        }
+        Ok(())
+    }
+
+    /// The ids of a service's tasks, if all are healthy.
+    async fn healthy_tasks(&self, id: &str) -> Result<Vec<String>, Vec<String>> {
+        let embed = Embed { last_failure: true, tasks: true, pods_as_apps: true, ..Embed::default() };
         let marathon = self.marathon();
         let found = marathon.call(Request::GetApp { id: id.to_owned(), embed }, None).await;
         let answer = found.map_err(|refusal| vec![refusal.to_string()])?.body;
         let app: ListedApp = readable_part(&answer["app"]);
-        let mut counted = app.tasks.iter().filter(|task| task.state == "TASK_RUNNING");
-        if let Some(task) = counted.find(|task| self.ended_tasks.ids().contains(&task.id)) {
-            return Err(vec![format!("the task {} has ended, and no master has heard of that", task.id)]);
+        let agents = self.running_agents().await.map_err(|error| vec![error.to_string()])?;
+        let mut tasks = Vec::new();
+        for task in app.tasks.iter().filter(|task| task.state == "TASK_RUNNING") {
+            if self.ended_tasks.ids().contains(&task.id) {
+                return Err(vec![format!("the task {} has ended, and no master has heard of that", task.id)]);
+            }
+            if !agents.contains(&task.slave_id) {
+                return Err(vec![format!("the agent of the task {} does not run", task.id)]);
+            }
+            tasks.push(task.id.clone());
         }
         let wanted = app.instances;
         let running = app.tasks_running;
-        let healthy = if app.health_checks.is_empty() { running } else { app.tasks_healthy };
-        if app.deployments.is_empty() && running == wanted && healthy == wanted {
-            return Ok(());
+        let is_unchecked = app.health_checks.is_empty();
+        let healthy = if is_unchecked { running } else { app.tasks_healthy };
+        let is_unproven = is_unchecked
+            && self.executor != Executor::Fake
+            && self.running_since.shortest_run(id, &tasks) < MIN_RUN_TIME;
+        if app.deployments.is_empty() && running == wanted && healthy == wanted && !is_unproven {
+            return Ok(tasks);
         }
         let mut reasons = vec![format!("{running} of {wanted} instances run, {healthy} are healthy")];
+        if is_unproven {
+            reasons.push("without a health check, each task must run for a second".to_owned());
+        }
         if let Ok(explained) = marathon.call(Request::Explain { id: id.to_owned() }, None).await {
             reasons.extend(readable_part::<Explanation>(&explained.body).reasons);
         }
@@ -219,11 +284,11 @@ impl Cluster {
                     Ok(found) => return found,
                     Err(why) => reasons = why,
                 }
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                real_time::sleep(&self.thread.runtime, CHECK_INTERVAL).await;
             }
         };
-        let waited = tokio::time::timeout(within, checking).await;
-        waited.map_err(|_| WaitError {
+        let waited = real_time::timeout(&self.thread.runtime, within, checking).await;
+        waited.ok_or_else(|| WaitError {
             what: what.to_owned(),
             within,
             reasons,

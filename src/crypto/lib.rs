@@ -14,6 +14,8 @@ pub mod signature;
 pub mod tls_client;
 #[cfg(feature = "tls-config")]
 pub mod tls_config;
+#[cfg(feature = "tls-config")]
+pub mod tls_provider;
 
 pub use error::{CheckError, TlsError};
 

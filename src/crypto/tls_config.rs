@@ -28,7 +28,7 @@ impl ServerTrust {
     /// # Errors
     /// The cryptography library supports no safe version of TLS.
     pub fn builder(self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::tls_provider::provider());
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| TlsError::Handshake(error.to_string()))?;

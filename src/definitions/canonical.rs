@@ -2,6 +2,7 @@
 //! in defaults.
 
 use mesita_api::marathon::{App, Detail};
+use mesita_api::members::TakeMember as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -63,7 +64,7 @@ pub fn read(value: &Value, keys: UnknownKeys) -> Result<App, ReadError> {
     }
     let id = id_of(&object)?;
     // Only the master sets this member, when it assigns service ports.
-    object.shift_remove("generatedPorts");
+    object.take_member("generatedPorts");
     refuse_unsupported(&object)?;
     legacy::rewrite(&mut object)?;
     resolve_dependencies(&mut object)?;
@@ -160,7 +161,7 @@ pub(super) fn without_nulls(object: &Map<String, Value>) -> Map<String, Value> {
 /// Fills in what an app does not say: its role, its default port, and the host ports of port mappings.
 fn defaults(app: &mut Map<String, Value>) {
     if app.get("networks").is_some_and(is_empty) {
-        app.shift_remove("networks");
+        app.take_member("networks");
     }
     name_networks(app);
     name_secrets(app);
@@ -185,7 +186,7 @@ fn defaults(app: &mut Map<String, Value>) {
     let count = |path: &str| app_list(app, path).len();
     let are_mapped = (1..=count("/container/portMappings")).contains(&count("/portDefinitions"));
     if are_mapped || app.get("portDefinitions").is_some_and(is_empty) {
-        app.shift_remove("portDefinitions");
+        app.take_member("portDefinitions");
     }
     let bridge = app_list(app, "/networks").iter().any(|network| network["mode"] == "container/bridge");
     if let Some(container) =
@@ -238,7 +239,7 @@ fn default_role(app: &mut Map<String, Value>) {
     }
     let is_default = app.get("role").is_none_or(|role| role == "*");
     if is_default && app.get("acceptedResourceRoles").is_some_and(|roles| *roles == json!(["*"])) {
-        app.shift_remove("acceptedResourceRoles");
+        app.take_member("acceptedResourceRoles");
     }
 }
 

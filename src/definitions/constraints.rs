@@ -242,11 +242,15 @@ impl Field {
     /// launched when the app had no such constraint.
     #[must_use]
     pub fn value_at<'a>(&self, instance: &'a Instance) -> Option<&'a str> {
-        let Some(name) = self.recorded_name() else {
-            return Some(if *self == Self::Agent { &instance.agent_id } else { &instance.host });
+        let recorded = |name: &str| {
+            let found = instance.attributes.iter().find(|attribute| attribute.name == name);
+            found.map(|attribute| attribute.value.as_str())
         };
-        let recorded = instance.attributes.iter().find(|attribute| attribute.name == name);
-        recorded.map(|attribute| attribute.value.as_str())
+        let Some(name) = self.recorded_name() else {
+            let host = || recorded(mesita_api::agent_names::HOST_NAME).unwrap_or(&instance.host);
+            return Some(if *self == Self::Agent { &instance.agent_id } else { host() });
+        };
+        recorded(name)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Translates the members of earlier Marathon versions.
 
 use mesita_api::fetch::archive_format;
+use mesita_api::members::TakeMember as _;
 use serde_json::{Map, Value, json};
 
 use super::ReadError;
@@ -23,7 +24,7 @@ pub(super) fn rewrite(app: &mut Map<String, Value>) -> Result<(), ReadError> {
 }
 
 fn rewrite_ports(app: &mut Map<String, Value>) -> Result<(), ReadError> {
-    let Some(ports) = app.shift_remove("ports") else { return Ok(()) };
+    let Some(ports) = app.take_member("ports") else { return Ok(()) };
     if let Some(definitions) = app.get("portDefinitions") {
         return check_same_ports(&ports, definitions);
     }
@@ -56,7 +57,7 @@ fn check_same_ports(ports: &Value, definitions: &Value) -> Result<(), ReadError>
 }
 
 fn rewrite_uris(app: &mut Map<String, Value>) -> Result<(), ReadError> {
-    let Some(uris) = app.shift_remove("uris").filter(|uris| !is_empty(uris)) else { return Ok(()) };
+    let Some(uris) = app.take_member("uris").filter(|uris| !is_empty(uris)) else { return Ok(()) };
     let wrong = || ReadError::shape("/uris", "must be a list of texts");
     let list: Option<Vec<&str>> = uris.as_array().ok_or_else(wrong)?.iter().map(Value::as_str).collect();
     let list = list.ok_or_else(wrong)?;
@@ -77,7 +78,7 @@ fn rewrite_uris(app: &mut Map<String, Value>) -> Result<(), ReadError> {
 
 /// Replaces `container.docker.network` and `ipAddress` by `networks`.
 fn rewrite_networks(app: &mut Map<String, Value>) -> Result<(), ReadError> {
-    let (mode, address) = (take_docker_members(app), app.shift_remove("ipAddress"));
+    let (mode, address) = (take_docker_members(app), app.take_member("ipAddress"));
     let network = match (mode.as_ref().map(|mode| mode.as_str().unwrap_or("(no text)")), address) {
         (None, None) => return Ok(()),
         (None | Some("USER"), address) => container_network(app, &address.unwrap_or_default()),
@@ -104,8 +105,8 @@ fn rewrite_networks(app: &mut Map<String, Value>) -> Result<(), ReadError> {
 fn take_docker_members(app: &mut Map<String, Value>) -> Option<Value> {
     let container = app.get_mut("container")?.as_object_mut()?;
     let docker = container.get_mut("docker")?.as_object_mut()?;
-    let network = docker.shift_remove("network");
-    if let Some(mappings) = docker.shift_remove("portMappings") {
+    let network = docker.take_member("network");
+    if let Some(mappings) = docker.take_member("portMappings") {
         container.entry("portMappings").or_insert(mappings);
     }
     network
@@ -123,7 +124,7 @@ fn container_network(app: &mut Map<String, Value>, address: &Value) -> Value {
     if let Some(ports) = ports.filter(|ports| !ports.is_empty()) {
         let mapping = |port: &Value| {
             let mut mapping = port.as_object().cloned().unwrap_or_default();
-            if let Some(number) = mapping.shift_remove("number") {
+            if let Some(number) = mapping.take_member("number") {
                 mapping.insert("containerPort".to_owned(), number);
             }
             Value::Object(mapping)

@@ -1,6 +1,7 @@
 //! Partial updates: each member of the body replaces the stored one as a whole.
 
 use mesita_api::marathon::App;
+use mesita_api::members::TakeMember as _;
 use serde_json::{Map, Value};
 
 use super::canonical::without_nulls;
@@ -16,12 +17,12 @@ pub fn merge(stored: &App, update: &Map<String, Value>) -> Value {
             [("cmd", "args"), ("args", "cmd"), ("ports", "portDefinitions"), ("uris", "fetch")]
         {
             if update.contains_key(own) {
-                object.shift_remove(other);
+                object.take_member(other);
             }
         }
         if let Some(host) = new_network(&update) {
             if !update.contains_key("networks") {
-                object.shift_remove("networks");
+                object.take_member("networks");
             }
             drop_ports(object, host);
         }
@@ -50,9 +51,9 @@ fn new_network(update: &Map<String, Value>) -> Option<bool> {
 /// network uses `portDefinitions`, all others use `portMappings`.
 fn drop_ports(stored: &mut Map<String, Value>, host: bool) {
     if !host {
-        stored.shift_remove("portDefinitions");
+        stored.take_member("portDefinitions");
     } else if let Some(container) = stored.get_mut("container").and_then(Value::as_object_mut) {
-        container.shift_remove("portMappings");
+        container.take_member("portMappings");
     }
 }
 

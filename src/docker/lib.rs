@@ -3,3 +3,4 @@
 
 pub mod containerizer;
 pub mod engine;
+mod lock_table;

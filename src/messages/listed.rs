@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use mesita_api::jobs::Time;
 use mesita_api::marathon::{Container, PortDefinition, PortMapping, SecretSource};
+use mesita_api::members::TakeMember as _;
 use mesita_api::retention::Retention;
 use mesita_api::transfers::ScheduleRequest;
 use serde::Deserialize;
@@ -165,7 +166,7 @@ fn remove(value: &mut Value, path: &[&Segment]) -> Option<Value> {
     match path {
         // The variant of an enum is readable only as a whole.
         [Segment::Map { key }] | [Segment::Map { key }, Segment::Enum { .. }, ..] => {
-            value.as_object_mut()?.shift_remove(key)
+            value.as_object_mut()?.take_member(key)
         }
         [Segment::Seq { index }] if value.get(index).is_some() => Some(value.as_array_mut()?.remove(*index)),
         [Segment::Map { key }, rest @ ..] => remove(value.get_mut(key)?, rest),

@@ -163,6 +163,9 @@ impl Agents {
         agent_config.ip_address = if host.is_unspecified() { mesita_os::host::address() } else { host };
         agent_config.peer_address.clone_from(&self.link.peer_address);
         agent_config.attributes = attributes(config);
+        agent_config
+            .attributes
+            .extend(self.environment.agent_attributes.get(&number).cloned().unwrap_or_default());
         #[cfg(feature = "docker")]
         if config.peers.is_some() && config.executor != Executor::Fake {
             agent_config

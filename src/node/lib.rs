@@ -56,3 +56,7 @@ pub use listen::kept_address;
 pub use listen::{Addresses, BoundListeners, may_use_port};
 pub use sessions::find_task;
 pub use start::{Failure, Node};
+
+/// The attributes that single agents have beyond those of their node, by their numbers.
+#[doc(hidden)]
+pub type AgentAttributes = std::collections::BTreeMap<usize, Vec<mesita_api::v1::Attribute>>;

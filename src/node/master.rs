@@ -54,6 +54,7 @@ pub(super) struct Environment {
     /// One per master.
     pub(super) clocks: Vec<Arc<SystemClock>>,
     pub(super) failures: mpsc::UnboundedSender<Fatal>,
+    pub(super) agent_attributes: crate::AgentAttributes,
     /// Listeners that the program around this node has bound.
     pub(super) bound_listeners: Mutex<BoundListeners>,
     /// The addresses of each master's Mesos and Marathon APIs. A master that starts again listens there again.
@@ -109,6 +110,7 @@ impl Environment {
             leading,
             clocks: (0..config.masters).map(|_| Arc::new(SystemClock::new())).collect(),
             failures,
+            agent_attributes: crate::AgentAttributes::new(),
             bound_listeners: Mutex::new(bound_listeners),
             bound: Mutex::default(),
             journal,

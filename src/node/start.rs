@@ -75,15 +75,25 @@ impl Node {
     /// # Errors
     /// See [`Node::start`].
     pub async fn start_with_listeners(
+        config: NodeConfig,
+        bound_listeners: BoundListeners,
+    ) -> Result<Self, StartError> {
+        Box::pin(Self::start_embedded(config, bound_listeners, crate::AgentAttributes::new())).await
+    }
+
+    /// Like [`Self::start_with_listeners`], with further attributes for single agents.
+    #[doc(hidden)]
+    pub async fn start_embedded(
         mut config: NodeConfig,
         bound_listeners: BoundListeners,
+        agent_attributes: crate::AgentAttributes,
     ) -> Result<Self, StartError> {
         config.hostnames.extend(config.advertise.as_ref().map(|advertise| advertise.host.clone()));
         let (mut jobs, failures) = BackgroundJobs::new();
         let data = open_data(&config)?;
         let dns = Dns::bind(&config, data.root()).await?;
-        let environment =
-            Arc::new(Environment::new(config, data.share(), bound_listeners, jobs.fatal(), &dns)?);
+        let environment = Environment::new(config, data.share(), bound_listeners, jobs.fatal(), &dns)?;
+        let environment = Arc::new(Environment { agent_attributes, ..environment });
         let outlives = environment.tasks_outlive();
         let network = FaultyNetwork::new(environment.master_group.as_ref().map(|group| group.hub.clone()));
         let masters = start_masters(&environment).await?;

@@ -65,6 +65,20 @@ pub fn is_own(host: &str) -> bool {
     addresses.into_iter().any(|address| UdpSocket::bind(address).is_ok())
 }
 
+/// The addresses at which a container could reach this host.
+///
+/// # Errors
+/// The system does not list them.
+pub fn addresses() -> std::io::Result<Vec<IpAddr>> {
+    let usable = |interface: nix::ifaddrs::InterfaceAddress| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|socket| IpAddr::from(socket.ip()));
+        let v6 = address.as_sockaddr_in6().map(|socket| socket.ip()).filter(|ip| !ip.is_unicast_link_local());
+        v4.or_else(|| v6.map(IpAddr::from)).filter(|address| !address.is_loopback())
+    };
+    Ok(nix::ifaddrs::getifaddrs()?.filter_map(usable).collect())
+}
+
 /// An address at which other hosts reach this one, or loopback if there is none.
 #[must_use]
 pub fn address() -> IpAddr {

@@ -28,6 +28,7 @@ pub mod pidfd;
 pub mod port_holder;
 pub mod private_socket;
 pub mod processes;
+pub mod second_process;
 pub mod terminal;
 pub mod usage;
 pub mod users;

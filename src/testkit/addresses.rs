@@ -66,7 +66,7 @@ impl PortRange {
 }
 
 /// Where the engine publishes the ports of a project.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct PublishedPorts {
     pub(super) address: Ipv4Addr,
     pub(super) range: RangeInclusive<u16>,

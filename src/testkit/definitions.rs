@@ -37,9 +37,9 @@ pub(super) struct TestDefinitions {
     empty_request: Apply,
     services: Vec<TestService>,
     pub(super) replicas: ReplicaSets,
-    options: ProjectOptions,
+    pub(super) options: ProjectOptions,
     /// The ports of the host that its containers get.
-    ports: Option<PublishedPorts>,
+    pub(super) ports: Option<PublishedPorts>,
     /// The images that the engine has described in time, by service.
     images: BTreeMap<String, ImageFacts>,
 }

@@ -1,6 +1,7 @@
 //! What a project and the handles of its services share.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use super::definitions::TestDefinitions;
 use super::error::ProjectError;
 use super::health::{self, HealthStep};
 use super::isolation::network_owner;
+use super::ownership::OwnedProject;
 use super::remote::{RemoteProject, selection};
 
 /// Interval between two questions for the state of a project. The cluster answers from memory.
@@ -33,9 +35,29 @@ pub(super) struct Deployment {
     /// The tasks to which the test has sent a signal, each with whether one of these signals asks a program to end.
     pub(super) signalled: Mutex<BTreeMap<String, bool>>,
     pub(super) is_removed: AtomicBool,
+    /// The addresses at which an exploration observes the requests of this test, by service and port.
+    pub(super) observed: BTreeMap<(String, u16), SocketAddr>,
 }
 
 impl Deployment {
+    pub(super) fn new(
+        remote: RemoteProject,
+        definitions: TestDefinitions,
+        reporter: Arc<dyn Reporter + Send>,
+        ownership: &OwnedProject,
+    ) -> Self {
+        Self {
+            forwarder: Forwarder::new(remote.clone(), ownership.runtime.clone()),
+            remote,
+            timeout: definitions.options.timeout,
+            definitions: Mutex::new(Arc::new(definitions)),
+            reporter,
+            signalled: Mutex::default(),
+            is_removed: AtomicBool::new(false),
+            observed: BTreeMap::new(),
+        }
+    }
+
     /// The way to the project, unless that was removed.
     pub(super) fn remote(&self) -> Result<&RemoteProject, ProjectError> {
         if self.is_removed.load(Ordering::Acquire) { Err(ProjectError::Removed) } else { Ok(&self.remote) }

@@ -6,7 +6,10 @@ use std::path::Path;
 
 use mesita_agent::containerizer::{FileKind, RunningTask as _};
 use mesita_docker::containerizer::TaskContainer;
-use mesita_project::containers::copy;
+use mesita_docker::engine::ReadContainers as _;
+use mesita_docker::engine::owners::{Owner, find_user};
+use mesita_os::users::Account;
+use mesita_project::containers::{copy, engine_error};
 
 use super::error::ProjectError;
 use super::service::Service;
@@ -57,8 +60,15 @@ impl Service {
     /// The source cannot be read, or the destination cannot be written.
     pub async fn copy_in(&self, source: impl AsRef<Path>, destination: &str) -> Result<(), ProjectError> {
         let source = path_text(source.as_ref())?;
-        let files = self.files().await?;
-        let copied = copy::copy_in(&files.giving_files_to_user(true), &source, destination, true).await;
+        let id = self.container().await?.id;
+        let engine = &self.deployment.remote.engine;
+        // The engine's own `--archive` fails for numbers, groups, and names that only the image knows.
+        let found = engine.client.read_container(&id).await.map_err(engine_error)?;
+        let user = found.config.and_then(|config| config.user).unwrap_or_default();
+        let Owner { uid, gid } =
+            find_user(&engine.client, &id, &user).await.map_err(ProjectError::of_request)?;
+        let owner = Some(Account { uid, gid });
+        let copied = copy::copy_in_for(&engine.enter(&id), &source, destination, true, owner).await;
         copied
             .map_err(|error| ProjectError::Request(format!("cannot write {destination} in {self}: {error}")))
     }

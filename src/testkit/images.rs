@@ -1,8 +1,8 @@
 //! Builds the images of a project once for all tests.
 //!
-//! A build gives each image its usual name, and a second tag: `test-SETTINGS-FILES`, with digests of the settings and of the
-//! files of all builds of the project. Containers use that tag. So a test needs no build if the engine has the tag, and tests
-//! with other build arguments have other images.
+//! A build gives each image only the tag `test-SETTINGS-FILES`, with digests of the settings and of the files of all builds of the
+//! project. So a test needs no build if the engine has the tag, tests with other build arguments have other images, and the
+//! developer's image stays as it is.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,7 +19,7 @@ use mesita_project::compose_apps::config_hash;
 use mesita_project::containers::engine_error;
 
 use super::error::ProjectError;
-use super::record;
+use super::{base_images, record};
 
 /// Hexadecimal digits of each digest in a tag.
 const DIGEST_DIGITS: usize = 12;
@@ -46,17 +46,32 @@ impl ImageBuilds {
             mesita_images::digest_of_files(services.values().filter_map(|service| service.build.as_ref()));
         // Without a digest, only the builder can tell what has changed.
         let files = files.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
+        let own_name = |name: &str, image: Option<&str>| {
+            let usual = with_tag(&image_name(&project.name, name, image));
+            let settings = config_hash(&format!("{usual} {settings}"));
+            let own =
+                format!("{}:test-{settings:.DIGEST_DIGITS$}-{files:.DIGEST_DIGITS$}", repository(&usual));
+            (usual, own)
+        };
         let mut names = BTreeMap::new();
         for (name, service) in &mut services {
-            let image = with_tag(&image_name(&project.name, name, service.image.as_deref()));
-            let settings = config_hash(&format!("{image} {settings}"));
-            let own =
-                format!("{}:test-{settings:.DIGEST_DIGITS$}-{files:.DIGEST_DIGITS$}", repository(&image));
+            let (usual, own) = own_name(name, service.image.as_deref());
             let Some(build) = &mut service.build else { continue };
-            names.extend(
-                build.tags.iter().map(|tag| with_tag(tag)).chain([image]).map(|usual| (usual, own.clone())),
-            );
-            build.tags.push(own);
+            let tags = std::mem::take(&mut build.tags).into_iter().map(|tag| with_tag(&tag));
+            names.extend(tags.chain([usual]).map(|usual| (usual, own.clone())));
+            for (name, base) in &mut build.base_services {
+                base.image = Some(own_name(name, base.image.as_deref()).1);
+                base.build.tags.clear();
+            }
+            service.image = Some(own);
+            // No registry has this tag.
+            service.pull_policy = PullPolicy::Build;
+        }
+        for Service { image, build, .. } in services.values_mut() {
+            // A build may start from the registry's image with its own name.
+            let mut others = names.clone();
+            others.retain(|_, own| Some(&*own) != image.as_ref());
+            build.iter_mut().for_each(|build| base_images::redirect(build, &others));
         }
         for (name, service) in &mut project.services {
             let image = image_name(&project.name, name, service.image.as_deref());
@@ -141,7 +156,8 @@ mod tests {
         let image = |argument: &str| {
             let mut project =
                 ProjectOptions::new(folder.path()).var("A", argument).load().expect("valid").project;
-            ImageBuilds::take_from(&mut project);
+            let builds = ImageBuilds::take_from(&mut project);
+            assert_eq!(builds.services["web"].image, project.services["web"].image);
             assert_eq!(project.services["web"].image, project.services["job"].image);
             project.services["web"].image.clone().expect("a name")
         };

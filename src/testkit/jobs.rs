@@ -1,6 +1,7 @@
 //! Waits for the services that prepare data and end, although no other service waits for them.
 //!
-//! Compose has no key for such a job. It is taken to be a service with `restart: "no"` that has neither ports nor a health check.
+//! Compose has no key for such a job. It is taken to be a service without ports, a health check or a restart policy, if it says
+//! `restart: "no"`, or if its name or its last command says that it migrates or seeds. A worker looks the same otherwise.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,24 @@ const MAX_JOB_TIME: Duration = Duration::from_secs(30);
 /// Interval between two looks at the containers. The engine answers each.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The words by which a service says that it prepares data.
+const JOB_WORDS: [&str; 14] = [
+    "migrate",
+    "migration",
+    "migrations",
+    "migrator",
+    "seed",
+    "seeds",
+    "seeder",
+    "init",
+    "setup",
+    "bootstrap",
+    "loaddata",
+    "alembic",
+    "flyway",
+    "liquibase",
+];
+
 /// The jobs of a running project, from the compose files that `request` finds.
 ///
 /// # Errors
@@ -42,9 +61,21 @@ pub fn jobs_in_files(project: &str, request: &Request) -> Result<BTreeSet<String
 
 /// The services that the files declare as jobs, also in other profiles: an earlier command may have started those.
 pub(super) fn declared_jobs(project: &Project) -> BTreeSet<String> {
-    let is_job = |service: &Service| could_be_job(service) && service.position_of("restart").is_some();
+    let is_job = |name: &str, service: &Service| {
+        could_be_job(service) && (service.position_of("restart").is_some() || prepares_data(name, service))
+    };
     let all = project.services.iter().chain(&project.disabled_services);
-    all.filter(|(_, service)| is_job(service)).map(|(name, _)| name.clone()).collect()
+    all.filter(|(name, service)| is_job(name, service)).map(|(name, _)| name.clone()).collect()
+}
+
+fn prepares_data(name: &str, service: &Service) -> bool {
+    let command = service.process.command.clone().unwrap_or_default().join(" ");
+    // A worker may migrate before it begins. A flag such as `--bootstrap-server` says nothing.
+    let last = command.trim_end().rsplit(['&', ';', '\n']).next().unwrap_or_default();
+    let operands = last.split_whitespace().filter(|word| !word.starts_with('-'));
+    let mut words =
+        operands.chain([name]).flat_map(|word| word.split(|letter: char| !letter.is_alphanumeric()));
+    words.any(|word| JOB_WORDS.contains(&word))
 }
 
 /// Whether nothing in the definition of a service says that it keeps running.
@@ -89,8 +120,8 @@ pub(super) async fn await_jobs(
         }
         for service in &running {
             reporter.warning(&format!(
-                "{service} has `restart: \"no\"` but has not ended in {} s, so mesita goes on; if it is a job, let a service \
-                 wait for it with `condition: service_completed_successfully`, and otherwise remove that key",
+                "{service} looks like a job but has not ended in {} s, so mesita continues; if it is a job, let a service \
+                 wait for it with `condition: service_completed_successfully`, and otherwise give it a restart policy",
                 MAX_JOB_TIME.as_secs()
             ));
         }

@@ -17,6 +17,8 @@
 //! [`explore`] uses all of that to find how a project fails.
 
 mod addresses;
+mod attached;
+mod base_images;
 pub mod checkpoint;
 mod ci_container;
 mod command;
@@ -56,5 +58,6 @@ pub use jobs::jobs_in_files;
 pub use logs::LogMark;
 pub use options::ProjectOptions;
 pub use project::{Checkpoint, Project};
+pub use record::remove_abandoned_projects;
 pub use service::Service;
 pub use start::{TestCluster, up};

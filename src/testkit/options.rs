@@ -8,6 +8,7 @@ use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::services::replica_sets::ReplicaSets;
 use mesita_compose::reader::{FileError, Files, Loaded, Request};
 use mesita_project::selection::select;
+use serde_json::{Value, json};
 
 use super::error::ProjectError;
 
@@ -27,13 +28,13 @@ const OVERRIDE_FILES: [&str; 4] = [
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ProjectOptions {
-    files: Vec<PathBuf>,
+    pub(super) files: Vec<PathBuf>,
     overrides: Vec<String>,
-    profiles: Vec<String>,
-    services: Vec<String>,
+    pub(super) profiles: Vec<String>,
+    pub(super) services: Vec<String>,
     variables: BTreeMap<String, String>,
-    env_files: Vec<PathBuf>,
-    project_directory: Option<PathBuf>,
+    pub(super) env_files: Vec<PathBuf>,
+    pub(super) project_directory: Option<PathBuf>,
     pub(super) published: Vec<(String, u16)>,
     /// As in [`Request::replica_counts`].
     pub(super) replica_counts: BTreeMap<String, u32>,
@@ -56,6 +57,47 @@ impl ProjectOptions {
             replica_counts: BTreeMap::new(),
             timeout: DEFAULT_TIMEOUT,
         }
+    }
+
+    /// A project without a file, whose only service runs this image with these TCP ports published. [`Self::service_env`] and
+    /// [`Self::override_yaml`] add settings.
+    pub fn container(service: &str, image: &str, ports: impl IntoIterator<Item = u16>) -> Self {
+        let ports = Vec::from_iter(ports.into_iter().map(|port| port.to_string()));
+        let project =
+            json!({ "name": "container", "services": { service: { "image": image, "ports": ports } } });
+        Self { files: Vec::new(), ..Self::new("") }.override_yaml(literal(&project))
+    }
+
+    /// Sets a variable in the containers of a service.
+    pub fn service_env(self, service: &str, name: &str, value: &str) -> Self {
+        self.override_yaml(literal(&json!({ "services": { service: { "environment": { name: value } } } })))
+    }
+
+    /// Replaces the command of a service.
+    pub fn service_command(self, service: &str, words: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let words = Vec::from_iter(words.into_iter().map(Into::<String>::into));
+        self.override_yaml(literal(&json!({ "services": { service: { "command": words } } })))
+    }
+
+    /// The files as absolute paths, without the overrides.
+    pub(super) fn paths(&self) -> Result<Vec<PathBuf>, ProjectError> {
+        let current_directory = folder::request()?.current_directory;
+        let mut files = Vec::new();
+        for path in &self.files {
+            files.extend(compose_files(&current_directory.join(path))?);
+        }
+        Ok(files)
+    }
+
+    /// The first option that makes the services differ from those of the files.
+    pub(super) fn first_change(&self) -> Option<&'static str> {
+        let changes = [
+            (self.overrides.is_empty(), "an override"),
+            (self.variables.is_empty(), "variables"),
+            (self.env_files.is_empty(), "an env file"),
+            (self.published.is_empty(), "further published ports"),
+        ];
+        changes.into_iter().find(|(is_unchanged, _)| !is_unchanged).map(|(_, name)| name)
     }
 
     /// The project that the command line names, or else that of the current folder.
@@ -116,10 +158,7 @@ impl ProjectOptions {
     pub(super) fn load(&self) -> Result<Loaded, ProjectError> {
         let Request { current_directory, mut environment, .. } = folder::request()?;
         environment.extend(self.variables.clone());
-        let mut files = Vec::new();
-        for path in &self.files {
-            files.extend(compose_files(&current_directory.join(path))?);
-        }
+        let mut files = self.paths()?;
         let names = (1..).map(|number| current_directory.join(format!("(override {number})")));
         let texts = WithOverrides(names.zip(&self.overrides).collect());
         files.extend(texts.0.iter().map(|(path, _)| path.clone()));
@@ -158,6 +197,11 @@ impl<P: AsRef<Path>> From<P> for ProjectOptions {
     fn from(path: P) -> Self {
         Self::new(path)
     }
+}
+
+/// A compose file in which no `$` begins a variable.
+fn literal(document: &Value) -> String {
+    document.to_string().replace('$', "$$")
 }
 
 /// The file itself, or those of a folder. The folders above it do not count: a test must not start another project.

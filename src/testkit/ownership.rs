@@ -29,6 +29,8 @@ pub(super) struct OwnedProject {
     files: Option<GeneratedFiles>,
     reporter: Arc<dyn Reporter + Send>,
     has_ended: bool,
+    /// Whether the project belongs to an exploration, which removes it.
+    pub(super) is_borrowed: bool,
 }
 
 impl OwnedProject {
@@ -53,7 +55,19 @@ impl OwnedProject {
             files,
             reporter,
             has_ended: false,
+            is_borrowed: false,
         })
+    }
+
+    /// The project of another process.
+    pub(super) fn borrow(
+        remote: RemoteProject,
+        reporter: Arc<dyn Reporter + Send>,
+    ) -> Result<Self, ProjectError> {
+        let record = ProjectRecord::find(remote.name())?;
+        let mut borrowed = Self::new(remote, record, None, reporter)?;
+        borrowed.is_borrowed = true;
+        Ok(borrowed)
     }
 
     /// Removes the project now.
@@ -80,6 +94,9 @@ impl OwnedProject {
     }
 
     async fn remove(&mut self) -> Result<(), ProjectError> {
+        if self.is_borrowed {
+            return Ok(());
+        }
         let in_cluster = async {
             let faults = FaultSelection::Project(self.record.name.clone());
             let healed = FaultClient::new(&self.remote.target)?.heal(&faults).await;

@@ -36,6 +36,8 @@ pub struct Project {
     saved: Mutex<BTreeMap<PathBuf, Arc<TestDefinitions>>>,
     /// Locked during a checkpoint or a reset. It keeps its value if that fails, or if the test drops its future.
     unfinished: tokio::sync::Mutex<Option<UnfinishedWork>>,
+    /// Keeps the cluster running. It must be dropped after `ownership`.
+    cluster: Option<Arc<dyn Send + Sync>>,
 }
 
 /// An operation that stops services, and has not started them again.
@@ -62,7 +64,28 @@ impl Project {
             warnings,
             saved: Mutex::default(),
             unfinished: tokio::sync::Mutex::default(),
+            cluster: None,
         }
+    }
+
+    /// Keeps a value for as long as the project exists.
+    #[doc(hidden)]
+    pub fn keeping(self, cluster: Arc<dyn Send + Sync>) -> Self {
+        Self { cluster: Some(cluster), ..self }
+    }
+
+    pub(super) fn definitions(&self) -> Arc<TestDefinitions> {
+        self.deployment.0.definitions()
+    }
+
+    /// A test must not change the faults or the data that an exploration controls.
+    fn check_owned(&self, method: &str) -> Result<(), ProjectError> {
+        if self.ownership.is_borrowed {
+            return Err(ProjectError::Invalid(format!(
+                "`{method}` would disturb the exploration of this project; leave this test out of the command of `mesita fault explore`"
+            )));
+        }
+        Ok(())
     }
 
     /// The name that the project has in the cluster and in the engine: that of the files, with a random ending.
@@ -113,6 +136,7 @@ impl Project {
     /// # Errors
     /// An end is malformed, or the project has no such service.
     pub fn link(&self, from: &str, to: &str) -> Result<Link, ProjectError> {
+        self.check_owned("link")?;
         let link = Link::new(&self.deployment.0.remote.target, self.name(), from, to);
         for end in link.fault.ends().map_err(|error| ProjectError::Invalid(error.to_string()))? {
             if let LinkPeer::Service(name, _) = end.peer {
@@ -135,6 +159,7 @@ impl Project {
     /// # Errors
     /// The project has no such volume, or it is not a `tmpfs` of at most 1 GiB.
     pub async fn fill(&self, volume: &str) -> Result<Outage, ProjectError> {
+        self.check_owned("fill")?;
         let fault = Fault::FullVolume { project: self.name().to_owned(), volume: volume.to_owned() };
         Outage::begin(&self.deployment.0.remote.target, fault).await
     }
@@ -144,6 +169,10 @@ impl Project {
     /// # Errors
     /// The cluster does not answer.
     pub async fn heal(&self) -> Result<(), ProjectError> {
+        // All faults of an explored copy belong to its exploration.
+        if self.ownership.is_borrowed {
+            return Ok(());
+        }
         faults::heal_project(&self.deployment.0.remote.target, self.name()).await
     }
 
@@ -230,6 +259,7 @@ impl Project {
     /// # Errors
     /// A job has failed, the disk is full, or a service does not become healthy again.
     pub async fn checkpoint(&self) -> Result<Checkpoint, ProjectError> {
+        self.check_owned("checkpoint")?;
         let Deployment { remote, timeout, reporter, .. } = &*self.deployment.0;
         let directory =
             self.ownership.record.directory.join(format!("checkpoint-{:016x}", rand::random::<u64>()));
@@ -317,7 +347,10 @@ impl Project {
     /// Something cannot be removed.
     pub async fn down(self) -> Result<(), ProjectError> {
         drop(self.deployment);
-        self.ownership.end().await
+        let removed = self.ownership.end().await;
+        // The last project stops its cluster, and that blocks.
+        tokio::task::spawn_blocking(move || drop(self.cluster)).await.map_err(ProjectError::of_request)?;
+        removed
     }
 }
 

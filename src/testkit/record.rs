@@ -72,6 +72,12 @@ impl ProjectRecord {
         Ok(record)
     }
 
+    /// The record of a project that another process owns.
+    pub(super) fn find(name: &str) -> Result<Self, ProjectError> {
+        let missing = || ProjectError::Invalid(format!("no test of this user owns the project {name}"));
+        Self::read(root()?.join(name))?.ok_or_else(missing)
+    }
+
     /// `None` while another process creates or removes the record, and for the lock file beside the directories.
     fn read(directory: PathBuf) -> Result<Option<Self>, ProjectError> {
         let path = directory.join(RECORD_FILE);
@@ -224,6 +230,16 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
     }
     problems.extend(remove_of_ended_containers(engine).await);
     problems
+}
+
+/// Removes the projects of all tests that were killed.
+///
+/// # Errors
+/// The engine does not answer, or something stays.
+pub async fn remove_abandoned_projects() -> Result<(), ProjectError> {
+    // Each record names its own project.
+    let problems = Box::pin(remove_abandoned(&ProjectContainers::connect("").await?)).await;
+    if problems.is_empty() { Ok(()) } else { Err(ProjectError::Request(problems.join("; "))) }
 }
 
 /// Removes the projects of tests that have ended together with their containers. Returns what stays.

@@ -30,6 +30,7 @@ impl RemoteProject {
     }
 
     pub(super) fn client(&self) -> Result<ProjectClient, ProjectError> {
+        check_clock()?;
         Ok(ProjectClient::new(&self.target, self.name())?)
     }
 
@@ -60,6 +61,7 @@ impl RemoteProject {
         awaited: &str,
         work: impl Future<Output = Result<T, ProjectError>>,
     ) -> Result<T, ProjectError> {
+        check_clock()?;
         match tokio::time::timeout(timeout, Box::pin(work)).await {
             Ok(outcome) => outcome,
             Err(_) => Err(ProjectError::Timeout {
@@ -95,6 +97,15 @@ impl RemoteProject {
         };
         Err(self.failure(problem).await)
     }
+}
+
+/// With a paused clock, each wait for the engine or the cluster would time out at once.
+pub(super) fn check_clock() -> Result<(), ProjectError> {
+    if mesita_base::clock::is_paused() {
+        let problem = "containers need real time, but the clock of this runtime is paused; call `tokio::time::resume` first";
+        return Err(ProjectError::Invalid(problem.to_owned()));
+    }
+    Ok(())
 }
 
 /// These services, with a goal for their start.

@@ -60,6 +60,10 @@ impl Service {
     /// # Errors
     /// The port is neither in `ports` nor in `expose`, and the options do not publish it.
     pub fn address(&self, port: u16) -> Result<SocketAddr, ProjectError> {
+        let observed = self.deployment.observed.get(&(self.name.clone(), port));
+        if let Some(address) = observed.filter(|_| self.replica.is_none()) {
+            return Ok(*address);
+        }
         match self.upstream(port, Protocol::Tcp)? {
             Some(upstream) => {
                 self.deployment.forwarder.address(upstream, port).map_err(ProjectError::of_request)
@@ -283,6 +287,7 @@ impl Service {
 
     /// The containers that this handle means, whether they run or not. There is at least one, and a primary comes first.
     pub(super) async fn containers(&self) -> Result<Vec<ServiceContainer>, ProjectError> {
+        super::remote::check_clock()?;
         let remote = self.deployment.remote()?;
         let choice = if self.has_identities() && self.replica.is_none() {
             remote.replicas().await?.choose(&self.name, None)

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::projects::{Apply, ProjectChange};
@@ -15,7 +14,8 @@ use mesita_docker::containerizer::NO_SUBNET_LEFT;
 use mesita_docker::engine::{OwnContainer, is_podman};
 use mesita_project::apply::MIN_RUN_TIME;
 
-use super::addresses::{Forwarder, PortRange, PublishedPorts};
+use super::addresses::{PortRange, PublishedPorts};
+use super::attached::ExploredCopy;
 use super::ci_container;
 use super::definitions::{TestDefinitions, isolate_as};
 use super::deployment::Deployment;
@@ -27,7 +27,7 @@ use super::options::ProjectOptions;
 use super::ownership::OwnedProject;
 use super::project::Project;
 use super::record::{self, ProjectRecord};
-use super::remote::RemoteProject;
+use super::remote::{RemoteProject, check_clock};
 
 /// Characters of the original name that the name of a test's project keeps. Names of containers must fit into a DNS label.
 const MAX_NAME_CHARACTERS: usize = 24;
@@ -47,11 +47,19 @@ pub struct TestCluster {
 }
 
 /// Starts an isolated copy of a compose project, and returns when each service is healthy or has completed. A service without
-/// a health check must have run for [`MIN_RUN_TIME`].
+/// a health check must have run for [`MIN_RUN_TIME`]. In the command of an exploration, this returns the explored copy instead.
 ///
 /// # Errors
 /// The files have mistakes, an image cannot be had, or a service fails or takes too long. Nothing is left then.
 pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Project, ProjectError> {
+    check_clock()?;
+    match ExploredCopy::for_test(&options)? {
+        Some(copy) => Box::pin(copy.attach(cluster, &options)).await,
+        None => Box::pin(start_copy(cluster, options)).await,
+    }
+}
+
+async fn start_copy(cluster: &TestCluster, options: ProjectOptions) -> Result<Project, ProjectError> {
     let timeout = options.timeout;
     let reporter = &*cluster.reporter;
     let read_options = options.clone();
@@ -92,15 +100,8 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
         let min_run_ms = u64::try_from(MIN_RUN_TIME.as_millis()).ok();
         let deploying = deploy(&ownership, &remote, Apply { min_run_ms, ..definitions.start_request() });
         remote.within(timeout, "the project to be healthy", deploying).await?;
-        let deployment = Deployment {
-            remote: remote.clone(),
-            definitions: Mutex::new(Arc::new(definitions)),
-            reporter: Arc::clone(&cluster.reporter),
-            timeout,
-            forwarder: Forwarder::new(remote.clone(), ownership.runtime.clone()),
-            signalled: Mutex::default(),
-            is_removed: AtomicBool::new(false),
-        };
+        let deployment =
+            Deployment::new(remote.clone(), definitions, Arc::clone(&cluster.reporter), &ownership);
         if !jobs.is_empty() {
             remote.within(timeout, "the end of the jobs", await_jobs(&remote, &jobs, reporter)).await?;
             // This fails if a job has.

@@ -158,7 +158,7 @@ pub(super) fn client_config(
 }
 
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = mesita_crypto::tls_provider::provider();
     // Of the suites of TLS 1.3, this one takes the least time for the data that nodes forward.
     provider
         .cipher_suites

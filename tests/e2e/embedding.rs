@@ -209,8 +209,25 @@ fn the_cluster_that_is_killed() {
     std::thread::park();
 }
 
+/// Kills the watchdogs of a test process, as the loss of its whole container would.
+pub(crate) fn kill_watchdogs(parent: u32) {
+    let threads = std::fs::read_dir(format!("/proc/{parent}/task")).expect("it runs").flatten();
+    let children: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
+    let is_watchdog = |pid: &&str| {
+        let variables = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        String::from_utf8_lossy(&variables).contains("MESITA_WATCHDOG=")
+    };
+    let watchdogs = Vec::from_iter(children.split_whitespace().filter(is_watchdog));
+    assert!(!watchdogs.is_empty(), "{children}");
+    for pid in watchdogs {
+        let pid = nix::unistd::Pid::from_raw(pid.parse().expect("a number"));
+        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).expect("killed");
+    }
+}
+
 #[test]
-fn what_a_killed_test_process_left_is_reaped_or_ended_by_the_next_start() {
+fn what_a_killed_test_process_left_is_ended_by_its_watchdog_by_reap_or_by_the_next_start() {
     let folder = tempfile::tempdir().expect("a directory");
     let data = folder.path().canonicalize().expect("a path");
     // Skip the shell, whose command line contains both commands.
@@ -218,8 +235,8 @@ fn what_a_killed_test_process_left_is_reaped_or_ended_by_the_next_start() {
         line.split_once(' ').is_some_and(|(_, command)| command.starts_with(what))
     };
     let left = |what: &str| processes_of(&own_run_id()).iter().filter(|line| is(line, what)).count();
-    let be_killed = || {
-        let mut host = Command::new(std::env::current_exe().expect("this program"))
+    let start = || {
+        let host = Command::new(std::env::current_exe().expect("this program"))
             .args(["--exact", "embedding::the_cluster_that_is_killed", "--ignored"])
             .env("MESITA_TEST_DATA", &data)
             .env("MESITA_TEST_RUN", own_run_id())
@@ -228,6 +245,11 @@ fn what_a_killed_test_process_left_is_reaped_or_ended_by_the_next_start() {
             .spawn()
             .expect("this program starts");
         wait_for("both processes", || (left("sleep 6790") + left("sleep 6791") == 2).then_some(()));
+        host
+    };
+    let be_killed = || {
+        let mut host = start();
+        kill_watchdogs(host.id());
         host.kill().expect("killed");
         host.wait().expect("ours");
         wait_for("the first process to end", || (left("sleep 6791") == 0).then_some(()));
@@ -255,4 +277,9 @@ fn what_a_killed_test_process_left_is_reaped_or_ended_by_the_next_start() {
     wait_for("another task", || (left("sleep 6790") + left("sleep 6791") == 2).then_some(()));
     again.shutdown().expect("nothing is left");
     assert_eq!(processes_of(&own_run_id()), Vec::<String>::new());
+
+    let mut host = start();
+    host.kill().expect("killed");
+    host.wait().expect("ours");
+    wait_for("the work of the watchdog", || processes_of(&own_run_id()).is_empty().then_some(()));
 }

@@ -337,3 +337,43 @@ fn a_route_that_waits_for_a_worker_needs_its_link() {
     ];
     shop.expect(shop.command(&["--patience", "60s", "--only", "reset worker db"], "get report"), 0, &texts);
 }
+
+/// `web` hands each request of the page `job` to a worker through `db`, and fails it after three seconds.
+fn with_worker(work: &str) -> Option<Shop> {
+    let page = "busybox rm -f /data/done; touch /data/ask; for n in $(busybox seq 30); do [ -e /data/done ] && exit; sleep 0.1; done; exit 1 # db\n";
+    let shop = Shop::with(&[("job", page)])?;
+    let script = format!(
+        "left=1000; while sleep 0.05; do [ -e /data/ask ] || continue; busybox rm /data/ask; {work}; done"
+    );
+    shop.add(&json!({ "worker": shop.folder.service(&script, json!({ "volumes_from": ["web"] })) }));
+    Some(shop)
+}
+
+#[test]
+fn a_worker_that_stops_after_one_more_job_is_found() {
+    let work = "if wget -qO- db; then touch /data/done; left=$((left - 1)); else left=1; fi; [ $left != 0 ] || exec sleep 1000";
+    let Some(shop) = with_worker(work) else { return };
+    let flags = ["--patience", "4s", "--only", "reset worker db"];
+    shop.expect(
+        shop.command(&flags, "get job"),
+        1,
+        &["after the heal, GET web/cgi-bin/job still answered 500"],
+    );
+}
+
+#[test]
+fn a_crash_during_a_job_shows_that_the_job_is_lost() {
+    let Some(shop) = with_worker("wget -qO- db; sleep 1.5; touch /data/done") else { return };
+    let invariant = format!("{} compose exec -T web busybox test -e /data/done", env!("CARGO_BIN_EXE_mesita"));
+    let flags = ["--patience", "4s", "--invariant", &invariant, "--only", "crash worker during a job"];
+    // The command only hands the job over, and reaches no port.
+    let script = format!(
+        "{} compose exec -T web sh -c 'busybox rm -f /data/done; touch /data/ask'; sleep 2.5",
+        env!("CARGO_BIN_EXE_mesita")
+    );
+    let mut file: Value = serde_json::from_str(&shop.read("compose.yaml")).expect("JSON");
+    file["services"]["web"]["ports"] = json!([]);
+    shop.folder.save(&file);
+    shop.expect(shop.command(&flags, &script), 1, &["the invariant failed"]);
+    shop.expect(shop.command(&[], "true"), 125, &["the command has not used the copy"]);
+}

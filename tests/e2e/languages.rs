@@ -37,7 +37,7 @@ fn the_python_package_passes_its_tests() {
     let (Some(image), Some(mut pytest)) = (Image::make(), pytest(&file("tests/python"))) else { return };
     let _cleanup = ContainerCleanup;
     let (code, said) = outcome(pytest.env("TEST_IMAGE", &image.name));
-    assert!(code == Some(0) && said.contains("3 passed"), "{said}");
+    assert!(code == Some(0) && said.contains("4 passed"), "{said}");
 }
 
 #[test]

@@ -399,6 +399,8 @@ fn a_failure_is_explained_and_nothing_stays_even_after_a_kill() {
     let printed =
         Vec::from_iter(lines.take_while(|line| !line.starts_with("waiting to be killed"))).join("\n");
     let before = left(&folder);
+    // tests/outside shows the work of a watchdog. Without one, the next test removes the project.
+    crate::embedding::kill_watchdogs(child.id());
     child.kill().expect("killed");
     child.wait().expect("ours");
     assert!(printed.contains("web: healthy") && printed.contains("| run "), "{printed}");
@@ -411,4 +413,56 @@ fn a_failure_is_explained_and_nothing_stays_even_after_a_kill() {
     assert!(report.contains("web: exited with 4") && report.contains("| no database"), "{report}");
     // Another test may have begun the removal first.
     crate::support::wait_for("the removal", || left(&folder).is_empty().then_some(()));
+}
+
+#[test]
+fn one_container_needs_no_file_keeps_its_cluster_and_owns_the_files_that_it_gets() -> Result<(), ProjectError>
+{
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let options = ProjectOptions::container("web", &folder.name, [80])
+        .service_env("web", "PRICE", "$5")
+        .service_command("web", ["httpd", "-f", "-h", "/www"])
+        .override_yaml("services: {web: {user: '1234:56', pull_policy: never, sysctls: [net.ipv4.ip_unprivileged_port_start=0]}}");
+    let project = builder().start_blocking().expect("a cluster").up(options)?;
+    let web = project.service("web")?;
+    let files = folder.path().join("files");
+    std::fs::create_dir(&files).expect("a folder");
+    std::os::unix::fs::symlink("../a", files.join("link")).expect("a link");
+    web.write_file("/www/a", "written")?;
+    web.copy_in(&files, "/www")?;
+    let owners =
+        web.exec(Command::shell("echo $PRICE; cd /www; busybox stat -c %u:%g a files files/link"))?;
+    assert_eq!(owners.check()?.stdout, "$5\n1234:56\n1234:56\n1234:56\n");
+    web.restart()?;
+    project.wait_healthy(SOON)?;
+    assert_eq!(page(&web.url(80)?, "/files/link"), "written");
+    Ok(())
+}
+
+#[test]
+fn a_build_leaves_the_images_of_the_developer_alone_and_uses_its_own_base() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let base = format!("{}-base", folder.name);
+    let _images = [BuiltImages(base.clone()), BuiltImages(format!("{}-web", folder.name))];
+    assert_eq!(engine("POST", &format!("/images/{}/tag?repo={base}", folder.name), b"").0, 201);
+    let id_of = |image: &str| engine("GET", &format!("/images/{image}/json"), b"").1["Id"].take();
+    let built = |recipe: String| json!({ "build": { "dockerfile_inline": recipe }, "command": ["sleep", "1000"], "init": true });
+    let mut services = json!({ "base": built(format!("FROM {}\nENV FROM_BASE=new", folder.name)), "web": built(format!("FROM {base}")) });
+    services["web"]["depends_on"] = json!(["base"]);
+    folder.save(&json!({ "name": folder.name, "services": services }));
+    let project = builder().start_blocking().expect("a cluster").up(folder.path())?;
+    assert_eq!(project.service("web")?.exec(Command::shell("echo $FROM_BASE"))?.stdout, "new\n");
+    assert_eq!([id_of(&base), id_of(&format!("{}-web", folder.name))], [id_of(&folder.name), Value::Null]);
+    Ok(())
+}
+
+#[test]
+fn a_migration_without_a_restart_key_has_ended_when_the_project_is_up() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let with_data = |script| folder.service(script, json!({ "volumes": ["data:/data"] }));
+    let services = json!({ "db-migrate": with_data("sleep 4; echo done >/data/schema"), "worker": with_data("exec sleep 1000") });
+    folder.save(&json!({ "services": services, "volumes": { "data": {} } }));
+    let project = builder().start_blocking().expect("a cluster").up(folder.path())?;
+    assert_eq!(project.service("worker")?.read_file("/data/schema")?, b"done\n");
+    Ok(())
 }

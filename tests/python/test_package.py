@@ -98,3 +98,11 @@ def test_the_summary_names_a_folder_that_tests_share(tmp_path):
     ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout
     assert ended.stdout.count("warning: the test shares the folder") == 1, ended.stdout
+
+
+def test_one_container_needs_no_file(mesita_cluster):
+    image, command = os.environ["TEST_IMAGE"], ["httpd", "-f", "-h", "/www"]
+    with mesita_cluster.container("web", image, ports=[80], env={"PRICE": "$5"}, command=command) as project:
+        web = project.service("web")
+        web.exec("echo $PRICE > /www/index.html").check()
+        assert urlopen(web.url(80)).read() == b"$5\n"

@@ -10,6 +10,9 @@ use tokio::sync::watch;
 
 /// Pause before the framework tries again to subscribe.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Interval at which the framework asks for the states of its tasks. A new master does not answer while an agent
+/// may still return.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the cluster keeps the tasks while the framework is away, in seconds.
 const FAILOVER_TIMEOUT: f64 = 60.0;
 
@@ -59,11 +62,16 @@ impl Batch {
         while !self.is_done() {
             match Framework::subscribe(Arc::clone(&self.api), self.info()).await {
                 Ok(mut framework) => {
-                    while !self.is_done()
-                        && let Some(event) = framework.next_event().await
-                    {
-                        self.id = framework.id().cloned();
-                        self.handle(&framework, event).await;
+                    let mut reconciliations = tokio::time::interval(RECONCILE_INTERVAL);
+                    while !self.is_done() {
+                        tokio::select! {
+                            event = framework.next_event() => {
+                                let Some(event) = event else { break };
+                                self.id = framework.id().cloned();
+                                self.handle(&framework, event).await;
+                            }
+                            _ = reconciliations.tick() => self.reconcile(&framework).await,
+                        }
                     }
                     if self.is_done() {
                         let _ = framework.teardown().await;
@@ -93,14 +101,7 @@ impl Batch {
     async fn handle(&mut self, framework: &Framework, event: Event) {
         if event.subscribed.is_some() {
             self.progress.send_modify(|progress| progress.subscribed += 1);
-            // The master answers with the state of each task, or that it does not know the task.
-            let launched = self.jobs.iter().enumerate().filter_map(|(number, job)| match job {
-                Job::Launched(attempt) => Some(task_id(number, *attempt)),
-                _ => None,
-            });
-            let tasks = launched.map(|task_id| call::reconcile::Task { task_id, agent_id: None }).collect();
-            let reconcile = |call: &mut Call| call.reconcile = Some(call::Reconcile { tasks });
-            let _ = framework.call(call::Type::Reconcile, reconcile).await;
+            self.reconcile(framework).await;
         }
         for offer in event.offers.into_iter().flat_map(|offers| offers.offers) {
             self.launch(framework, &offer).await;
@@ -109,6 +110,17 @@ impl Batch {
             self.update(framework, &update.status).await;
             let _ = framework.acknowledge(&update.status).await;
         }
+    }
+
+    /// The master answers with the state of each task, or that it does not know the task.
+    async fn reconcile(&self, framework: &Framework) {
+        let launched = self.jobs.iter().enumerate().filter_map(|(number, job)| match job {
+            Job::Launched(attempt) => Some(task_id(number, *attempt)),
+            _ => None,
+        });
+        let tasks = launched.map(|task_id| call::reconcile::Task { task_id, agent_id: None }).collect();
+        let reconcile = |call: &mut Call| call.reconcile = Some(call::Reconcile { tasks });
+        let _ = framework.call(call::Type::Reconcile, reconcile).await;
     }
 
     /// Launches as many waiting jobs as the offer has CPUs.

@@ -94,3 +94,12 @@ async fn an_agent_that_ends_and_comes_back_has_its_jobs_still() {
     assert_eq!(finish(&cluster, &mut progress).await.failed, 0);
     cluster.shutdown().await.expect("nothing is left");
 }
+
+#[tokio::test]
+async fn the_jobs_of_an_agent_that_is_lost_together_with_the_leader_are_started_again() {
+    let (cluster, mut progress) = running().await;
+    let agent = cluster.tasks()[0].agent();
+    cluster.kill_leader().await.expect("a leader");
+    cluster.kill(Part::Agent(agent)).await.expect("it runs");
+    assert!(finish(&cluster, &mut progress).await.failed > 0);
+}

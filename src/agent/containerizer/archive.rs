@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use hyper::body::Bytes;
+use mesita_os::users::Account;
 use tar::{Builder, Header, HeaderMode};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -26,10 +27,17 @@ pub type Archive = BoxStream<'static, io::Result<Bytes>>;
 /// with a warning. A file that shrinks while it is read is an error.
 #[must_use]
 pub fn pack(path: PathBuf, name: PathBuf) -> Archive {
+    pack_for(path, name, None)
+}
+
+/// Like [`pack`]. With an `owner`, all entries belong to that account.
+#[must_use]
+pub fn pack_for(path: PathBuf, name: PathBuf, owner: Option<Account>) -> Archive {
     let (sender, chunks) = mpsc::channel(WAITING_CHUNKS);
     tokio::task::spawn_blocking(move || {
         let to = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender.clone()));
-        if let Err(error) = write_archive(&path, &name, HeaderMode::Complete, to) {
+        if let Err(error) = write_archive(&path, &name, EntryStyle { mode: HeaderMode::Complete, owner }, to)
+        {
             // Without a reader, the error does not matter.
             let _ = sender.blocking_send(Err(error));
         }
@@ -44,43 +52,64 @@ pub fn pack(path: PathBuf, name: PathBuf) -> Archive {
 /// # Errors
 /// A file cannot be read, or the archive cannot be written.
 pub fn pack_reproducibly(path: &Path, name: &Path, to: impl Write) -> io::Result<()> {
-    write_archive(path, name, HeaderMode::Deterministic, to)
+    write_archive(path, name, EntryStyle { mode: HeaderMode::Deterministic, owner: None }, to)
 }
 
-fn write_archive(path: &Path, name: &Path, mode: HeaderMode, to: impl Write) -> io::Result<()> {
+/// What the headers of an archive say about their files.
+#[derive(Clone, Copy)]
+struct EntryStyle {
+    mode: HeaderMode,
+    owner: Option<Account>,
+}
+
+impl EntryStyle {
+    fn header(self, metadata: &fs::Metadata) -> Header {
+        let mut header = Header::new_gnu();
+        header.set_metadata_in_mode(metadata, self.mode);
+        if let Some(Account { uid, gid }) = self.owner {
+            header.set_uid(uid.into());
+            header.set_gid(gid.into());
+        }
+        header
+    }
+}
+
+fn write_archive(path: &Path, name: &Path, style: EntryStyle, to: impl Write) -> io::Result<()> {
     let mut archive = Builder::new(to);
     archive.follow_symlinks(false);
-    archive.mode(mode);
-    add(&mut archive, path, name, mode)?;
+    archive.mode(style.mode);
+    add(&mut archive, path, name, style)?;
     archive.into_inner()?.flush()
 }
 
-/// Adds a file, or a directory with its content. `mode` must be that of the archive.
-fn add<W: Write>(archive: &mut Builder<W>, path: &Path, name: &Path, mode: HeaderMode) -> io::Result<()> {
+/// Adds a file, or a directory with its content.
+fn add<W: Write>(archive: &mut Builder<W>, path: &Path, name: &Path, style: EntryStyle) -> io::Result<()> {
     let explain = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-    let kind = fs::symlink_metadata(path).map_err(explain)?.file_type();
+    let found = fs::symlink_metadata(path).map_err(explain)?;
+    let kind = found.file_type();
     if kind.is_dir() {
         // An entry for `.` would change the mode of the directory that receives the content.
         if name != Path::new(".") {
-            archive.append_dir(name, path)?;
+            archive.append_data(&mut style.header(&found), name, io::empty())?;
         }
         let entries: io::Result<Vec<DirEntry>> = fs::read_dir(path).and_then(Iterator::collect);
         let mut entries = entries.map_err(explain)?;
         entries.sort_by_key(DirEntry::file_name);
         for entry in entries {
-            add(archive, &entry.path(), &name.join(entry.file_name()), mode)?;
+            add(archive, &entry.path(), &name.join(entry.file_name()), style)?;
         }
     } else if kind.is_file() {
         let file = File::open(path).map_err(explain)?;
         let metadata = file.metadata()?;
-        let mut header = Header::new_gnu();
-        header.set_metadata_in_mode(&metadata, mode);
+        let mut header = style.header(&metadata);
         // The archive takes as many bytes as its header says, even if the file grows meanwhile.
         let mut content = file.take(metadata.len());
         archive.append_data(&mut header, name, &mut content).map_err(explain)?;
         if content.limit() > 0 {
             return Err(explain(io::Error::other("the file became shorter while it was read")));
         }
+    } else if kind.is_symlink() && style.owner.is_some() {
+        archive.append_link(&mut style.header(&found), name, fs::read_link(path).map_err(explain)?)?;
     } else if kind.is_symlink() {
         archive.append_path_with_name(path, name)?;
     } else {

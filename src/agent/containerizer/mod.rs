@@ -30,7 +30,7 @@ pub mod session;
 mod statistics;
 
 pub use api::{Containerizer, Events};
-pub use archive::{Archive, pack, pack_reproducibly, unpack};
+pub use archive::{Archive, pack, pack_for, pack_reproducibly, unpack};
 pub use error::{ContainerError, ContainerizerError};
 pub use extract::UnpackTarget;
 pub use fake::FakeContainerizer;

@@ -7,6 +7,9 @@ use mesita_base::address::host_port;
 use crate::deploy_policy::node_attributes;
 use crate::v1;
 
+/// The attribute with the name that constraints on `hostname` see, for agents that share an address in an embedded cluster.
+pub const HOST_NAME: &str = "mesita.hostname";
+
 /// The name of the node among the attributes of its agent. Agents of `mesita dev` and of earlier versions have none.
 #[must_use]
 pub fn node_name(attributes: &[v1::Attribute]) -> Option<&str> {

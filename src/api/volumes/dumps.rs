@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::backup_policy::{BACKUPS, BackupPolicy};
+use crate::members::TakeMember as _;
 use crate::transfers::DumpCommands;
 use crate::v1;
 
@@ -62,7 +63,7 @@ impl DeclaredBackup {
             && self.policy.dump.is_some()
             && let Some(members) = entry.as_object_mut()
         {
-            members.shift_remove("verify");
+            members.take_member("verify");
         }
         entry
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesita_api::marathon::Detail;
+use mesita_api::members::TakeMember as _;
 use mesita_api::resources::volume_directory;
 use mesita_base::id::Role;
 use mesita_definitions::{AppSpec, UnknownKeys, check, check_pod, read, read_pod};
@@ -68,7 +69,7 @@ impl ListedService {
     pub fn with_instances(&self, instances: u32) -> Value {
         let mut definition = self.definition.clone();
         if let Some(object) = definition.as_object_mut() {
-            object.shift_remove("version");
+            object.take_member("version");
             let (key, value) = match self.is_pod {
                 true => ("scaling", json!({ "kind": "fixed", "instances": instances })),
                 false => ("instances", json!(instances)),

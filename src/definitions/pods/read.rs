@@ -1,6 +1,7 @@
 //! Turns the JSON of a user into a canonical pod: drops nulls, and fills in defaults.
 
 use mesita_api::marathon::Pod;
+use mesita_api::members::TakeMember as _;
 use serde_json::{Map, Value, json};
 
 use crate::ReadError;
@@ -32,7 +33,7 @@ fn list(value: Option<&Value>) -> &[Value] {
 /// Fills in the defaults that depend on other members, and writes names as Marathon does.
 fn defaults(pod: &mut Map<String, Value>) {
     if pod.get("networks").is_some_and(is_empty) {
-        pod.shift_remove("networks");
+        pod.take_member("networks");
     }
     name_networks(pod);
     let is_container = |network: &Value| network.get("mode").is_none_or(|mode| mode == "container");

@@ -20,10 +20,10 @@ use mesita_messages::images::{ImageFile, KeptImage};
 use mesita_os::file_ranges::FileRanges;
 
 use super::containers::Shared;
-use super::lock_table::LockTable;
 use crate::engine::{
     find_image, load_image, older_pins, remove_older_pins, remove_same_content, tag_image, tag_same_content,
 };
+use crate::lock_table::LockTable;
 
 /// Directory in the sandbox for the files that the container mounts.
 pub(super) const FILES_DIRECTORY: &str = ".mesita-files";

@@ -7,7 +7,7 @@ use mesita_base::id::ContainerId;
 
 use super::containers::Shared;
 use super::probe;
-use crate::engine::Examination;
+use crate::engine::{Examination, start_unpaused};
 
 /// An engine that takes longer than this to respond may be why a check has timed out.
 const PROMPT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,11 @@ impl Shared {
             return ProbeResult::NotRun;
         }
         let Ok(client) = self.engine.client().await else { return ProbeResult::NotRun };
-        let result = probe::run(client, &name, target, what, timeout).await;
+        let checking = Box::pin(probe::run(client, &name, target, what, timeout));
+        let result = match what {
+            Probe::Command(_) => start_unpaused(&target.engine_id, checking).await,
+            _ => checking.await,
+        };
         match blame(&result) {
             Blame::Unclear if needs_engine => {
                 if Box::pin(self.engine.examine(Examination::Thorough, PROMPT_RESPONSE_TIMEOUT))

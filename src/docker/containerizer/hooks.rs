@@ -29,12 +29,12 @@ use tokio::sync::OwnedMutexGuard;
 use super::commands::ContainerCommands;
 use super::container_plan::{ContainerPlan, name_of};
 use super::containers::{Running, Shared, TaskContext};
-use super::lock_table::LockTable;
 use super::policy::PolicyError;
 use super::run_error::RunError;
 use super::start_permit::StartPermit;
 use super::{labels, logs, start};
 use crate::engine::{EngineError, PullError, RegistryLogins, find_image, pull_for};
+use crate::lock_table::LockTable;
 
 /// How much of the end of the output of a command the message about its failure has, in bytes.
 pub(super) const MAX_OUTPUT_BYTES: usize = 500;

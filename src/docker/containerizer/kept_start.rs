@@ -22,7 +22,6 @@ use super::container_plan::ContainerPlan;
 use super::containers::{TaskContext, is_running, started_at};
 use super::ends::end_of;
 use super::kept_runs::{KeptRun, MountLink, finished_at};
-use super::lock_table::LockTable;
 use super::logs::earlier_runs;
 use super::ownership::ProjectContainer;
 use super::replacement::is_set_aside;
@@ -33,6 +32,7 @@ use super::start_permit::StartPermit;
 use super::volumes::user_access;
 use super::{kept_plan, labels, local_ports, logs};
 use crate::engine::{ReadContainers as _, Refusal, explain, is_absent, is_podman};
+use crate::lock_table::LockTable;
 
 /// One lock for each number of each service.
 ///

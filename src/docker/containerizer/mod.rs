@@ -47,7 +47,6 @@ mod kept_start;
 pub mod labels;
 mod later_services;
 mod local_ports;
-mod lock_table;
 mod logs;
 mod main_process;
 mod mesos_image;

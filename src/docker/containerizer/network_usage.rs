@@ -17,11 +17,11 @@ use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, 
 
 use super::addresses::{AddressBook, holder_of};
 use super::engine_networks::{digest, remove};
-use super::lock_table::LockTable;
 use super::network_errors::NetworkError;
 use super::services::describe as engine_network;
 use super::{labels, project_networks};
 use crate::engine::EngineError;
+use crate::lock_table::LockTable;
 
 /// Identifies a network that agents create.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,7 +14,7 @@ use super::rule::{ANY_HOST, Rule, RuleEnd};
 pub(crate) struct BrokenLink {
     pub(crate) id: u64,
     pub(crate) fault: LinkFault,
-    /// The addresses of its outside host, if it has one.
+    /// The addresses of its outside host, or those of this machine for `@test`.
     pub(crate) host: Vec<IpAddr>,
     /// The replicas with identities that the project had when the fault began. Later ones of the same services count, too.
     pub(crate) replicas: Vec<Replica>,
@@ -140,7 +140,10 @@ impl BrokenLink {
                 }
                 LinkPeer::Test => {
                     let gateways = at(other).flat_map(|(_, owner)| &owner.gateways);
-                    gateways.map(|(gateway, _)| (*gateway, "@test".to_owned())).collect()
+                    // `host-gateway` leads to the default bridge, which the container need not have joined.
+                    let own = self.host.iter().filter(|address| !owners.contains_key(address));
+                    let all = gateways.map(|(gateway, _)| gateway).chain(own);
+                    all.map(|address| (*address, "@test".to_owned())).collect()
                 }
                 // The replicas of an isolated service still reach each other.
                 _ => at(peer)
@@ -235,7 +238,8 @@ pub(crate) fn check(link: &BrokenLink, containers: &[Container]) -> Result<(), U
     let is_inside = |host: &&IpAddr| {
         host.is_loopback() || at(LinkPeer::All).flat_map(Container::addresses).any(|own| own == **host)
     };
-    if let Some(address) = link.host.iter().find(is_inside) {
+    let has_host = link.peers().any(|peer| matches!(peer, LinkPeer::Host(_)));
+    if let Some(address) = link.host.iter().find(is_inside).filter(|_| has_host) {
         return Err(UnsuitableLink::NotOutside(*address));
     }
     let mut networks = Vec::new();
@@ -375,6 +379,8 @@ mod tests {
         let routes = |to| routes_of(&containers, 0, &cut("web", to));
         assert_eq!(routes("@test"), ["10.0.0.1 from 10.0.0.2", "10.0.1.1 from 10.0.1.2"]);
         assert_eq!(routes("@192.0.2.1"), ["192.0.2.1 from 10.0.1.2"]);
+        let with_default_bridge = BrokenLink { host: vec![[172, 17, 0, 1].into()], ..cut("web", "@test") };
+        assert_eq!(routes_of(&containers, 0, &with_default_bridge)[2], "172.17.0.1 from 10.0.1.2");
     }
 
     #[test]

@@ -17,13 +17,19 @@ use crate::link_checks::absent;
 /// The largest volume that is filled. Its content takes memory.
 const MAX_VOLUME_BYTES: u64 = 1 << 30;
 
-/// The addresses that this machine finds for the outside host of a link. Empty if the link has none. A count from `@all` to
+/// The addresses that this machine finds for the outside host of a link, or its own for `@test`. Empty if the link has none. A count from `@all` to
 /// `@*` finds the outside hosts that a project calls.
 pub(super) async fn host_addresses(fault: &LinkFault) -> Result<Vec<IpAddr>, ApiError> {
     if fault.from == "@all" && fault.to == "@*" && fault.effect == LinkEffect::Count {
         return Ok(vec![ANY_HOST]);
     }
-    let ([LinkPeer::Host(name), _] | [_, LinkPeer::Host(name)]) = fault.ends()?.map(|end| end.peer) else {
+    let peers = fault.ends()?.map(|end| end.peer);
+    if peers.contains(&LinkPeer::Test) {
+        let unlisted =
+            |error| ApiError::Internal(format!("cannot list the addresses of this machine: {error}"));
+        return mesita_os::host::addresses().map_err(unlisted);
+    }
+    let ([LinkPeer::Host(name), _] | [_, LinkPeer::Host(name)]) = peers else {
         return Ok(Vec::new());
     };
     let unknown = |error| {

@@ -58,7 +58,7 @@ impl ServerCertificate {
         let [not_before, not_after] = [own.validity().not_before, own.validity().not_after]
             .map(|time| Timestamp::from_nanos(time.timestamp().saturating_mul(NANOS_PER_SECOND)));
         let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| CertificateError::NoKey)?;
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = mesita_crypto::tls_provider::provider();
         let key = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => CertificateError::OtherKey,
             error => CertificateError::UnsupportedKey(error.to_string()),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::agent_names::node_name;
+use mesita_api::agent_names::{HOST_NAME, node_name};
 use mesita_api::resources::{Ranges, Resources, Scalar};
 use mesita_api::v1;
 use mesita_base::rng::Rng;
@@ -273,6 +273,8 @@ pub(super) fn satisfies(
     };
     let is_same = |instance: &Instance| known_value(field, instance, offer, &own) == Some(own.as_str());
     let same = || others.iter().filter(|instance| is_same(instance)).count();
+    // A host also goes by its address.
+    let names = [own.as_str(), if *field == Field::Host { &offer.hostname } else { &own }];
     match &constraint.operator {
         Operator::Unique => same() == 0,
         Operator::MaxPer(most) => same() < *most,
@@ -284,9 +286,9 @@ pub(super) fn satisfies(
             }
             spread::may_grow(&own, &counts, *groups, app.instances())
         }
-        Operator::Is(wanted, number) => Operator::is(wanted, *number, &own),
-        Operator::Like(pattern) => pattern.matches(&own),
-        Operator::Unlike(pattern) => !pattern.matches(&own),
+        Operator::Is(wanted, number) => names.iter().any(|name| Operator::is(wanted, *number, name)),
+        Operator::Like(pattern) => names.iter().any(|name| pattern.matches(name)),
+        Operator::Unlike(pattern) => !names.iter().any(|name| pattern.matches(name)),
         Operator::Equals(wanted) => Operator::equals(wanted, &own),
         Operator::Differs(unwanted) => !Operator::equals(unwanted, &own),
         Operator::UnfitForImage(agent_id) => own != *agent_id,
@@ -311,7 +313,7 @@ fn known_value<'a>(
 /// Returns the properties of an agent that the registry records with an instance, because the framework cannot look
 /// them up later: those that the app's constraints use, and the fault domain, which `/v2` shows.
 pub(super) fn constrained(app: &AppSpec, offer: &v1::Offer) -> Vec<Attribute> {
-    let domain = [Field::Region, Field::Zone];
+    let domain = [Field::Region, Field::Zone, Field::Attribute(HOST_NAME.to_owned())];
     let fields = app.constraints.iter().map(|constraint| &constraint.field).chain(&domain);
     let by_name: BTreeMap<&str, &Field> =
         fields.filter_map(|field| Some((field.recorded_name()?, field))).collect();
@@ -325,7 +327,7 @@ pub(super) fn constrained(app: &AppSpec, offer: &v1::Offer) -> Vec<Attribute> {
 pub(super) fn value_in(field: &Field, offer: &v1::Offer) -> Option<String> {
     let domain = || offer.domain.as_ref()?.fault_domain.as_ref();
     match field {
-        Field::Host => Some(offer.hostname.clone()),
+        Field::Host => Some(attribute(offer, HOST_NAME).unwrap_or_else(|| offer.hostname.clone())),
         Field::Region => domain().map(|domain| domain.region.name.clone()),
         Field::Zone => domain().map(|domain| domain.zone.name.clone()),
         Field::Attribute(name) => attribute(offer, name),

@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use mesita_agent::containerizer::{Archive, FileKind, RunningTask, UnpackTarget, pack, unpack};
+use mesita_agent::containerizer::{Archive, FileKind, RunningTask, UnpackTarget, pack_for, unpack};
 use mesita_client::{ClientError, Result};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -104,6 +104,20 @@ pub async fn copy_in(
     destination: &str,
     follow_link: bool,
 ) -> Result<()> {
+    copy_in_for(task, source, destination, follow_link, None).await
+}
+
+/// Like [`copy_in`]. With an `owner`, the copies belong to that account of the task.
+///
+/// # Errors
+/// As for [`copy_in`].
+pub async fn copy_in_for(
+    task: &dyn RunningTask,
+    source: &str,
+    destination: &str,
+    follow_link: bool,
+    owner: Option<mesita_os::users::Account>,
+) -> Result<()> {
     let (destination, kind) = follow(task, destination).await?;
     if source == "-" {
         if kind != Some(FileKind::Directory) {
@@ -128,7 +142,7 @@ pub async fn copy_in(
         None if !is_directory && destination.ends_with('/') => return Err(no_directory(&destination)),
         _ => (parent(&destination), last_part(&destination)),
     };
-    task.write_files(directory, pack(path, name.into())).await.map_err(ClientError::of)
+    task.write_files(directory, pack_for(path, name.into(), owner)).await.map_err(ClientError::of)
 }
 
 /// Resolves symbolic links in the files of a task. Returns the final path, and the kind of the file if it exists.

@@ -82,7 +82,7 @@ impl ProjectContainers {
     /// The container is in that state already.
     pub async fn set_paused(&self, id: &str, is_paused: bool) -> Result<()> {
         let changed = if is_paused {
-            self.client.pause_container(id).await
+            mesita_docker::engine::pause(&self.client, id).await
         } else {
             self.client.unpause_container(id).await
         };

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import tempfile
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ._driver import Driver, find_program
@@ -74,6 +76,31 @@ class Cluster:
         self._projects = [*self.projects, project]
         self._warnings += [text for text in project.warnings if text not in self._warnings]
         return project
+
+    def container(
+        self,
+        service: str,
+        image: str,
+        *,
+        ports: Iterable[int] = (),
+        env: Mapping[str, str] | None = None,
+        command: Iterable[str] | None = None,
+        timeout: float | None = None,
+    ) -> Project:
+        """Starts a project without a file, whose only service runs this image with these TCP ports published."""
+        definition: dict[str, object] = {
+            "image": image,
+            "ports": [str(port) for port in ports],
+            "environment": dict(env or {}),
+        }
+        if command is not None:
+            definition["command"] = _names(command)
+        text = json.dumps({"name": "container", "services": {service: definition}}, ensure_ascii=False)
+        with tempfile.TemporaryDirectory() as folder:
+            file = Path(folder, "compose.yaml")
+            # In a compose file, a single `$` would begin a variable.
+            file.write_text(text.replace("$", "$$"), encoding="utf-8")
+            return self.up(file, timeout=timeout)
 
     @property
     def warnings(self) -> list[str]:

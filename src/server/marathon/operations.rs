@@ -4,6 +4,7 @@ use axum::extract::Path;
 use axum::routing::{delete, get, put};
 use mesita_api::copies::COPIES_PATH;
 use mesita_api::marathon::{MarathonError, Request};
+use mesita_api::members::TakeMember as _;
 use mesita_api::migration::{MIGRATION_PATH, REBALANCING_PATH};
 use mesita_api::transfers::{BACKUPS_PATH, OperationRequest, TRANSFERS_PATH};
 use serde::de::DeserializeOwned;
@@ -44,7 +45,7 @@ fn number(text: &str) -> Result<u64, MarathonError> {
 
 async fn begin(call: Call) -> Answer {
     let mut members = call.json()?;
-    let load = members.as_object_mut().and_then(|members| members.shift_remove("load"));
+    let load = members.as_object_mut().and_then(|members| members.take_member("load"));
     let request =
         OperationRequest::Begin { request: typed(members)?, is_dry_run: call.query.flag("dryRun", false) };
     match typed(load.unwrap_or_default())? {

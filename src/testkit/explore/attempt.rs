@@ -6,7 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mesita_base::time::Timestamp;
+
 use super::ExploreOptions;
+use super::core::healing::{Scrutiny, recovery_runs};
 use super::core::judge::{
     Observation, Repair, control_length, fail_alike, has_recovered, is_working, needed_repair,
 };
@@ -29,6 +32,11 @@ pub(super) struct TrialRunner<'a> {
     state: ProjectState,
     /// Whether a fault has been in effect since the last reset.
     has_had_fault: bool,
+    /// The trials since the last reset that have left the project working.
+    pub(super) passed_trials: Vec<Trial>,
+    /// The trials that may have caused a failure which has not repeated after a reset, the latest first.
+    pub(super) suspects: Vec<Trial>,
+    pub(super) scrutiny: Scrutiny,
 }
 
 /// What is known about the project between two runs.
@@ -63,7 +71,16 @@ impl<'a> TrialRunner<'a> {
     ) -> Self {
         let state =
             last_run.map_or(ProjectState::Needs(Repair::Reset), |run| ProjectState::Working(Box::new(run)));
-        Self { stack, checkpoint, options, state, has_had_fault: false }
+        Self {
+            stack,
+            checkpoint,
+            options,
+            state,
+            has_had_fault: false,
+            passed_trials: Vec::new(),
+            suspects: Vec::new(),
+            scrutiny: Scrutiny::Usual,
+        }
     }
 
     /// Has the next attempt begin with a reset.
@@ -77,6 +94,7 @@ impl<'a> TrialRunner<'a> {
         self.require_reset();
         self.stack.reset(&self.checkpoint).await?;
         self.has_had_fault = false;
+        self.passed_trials.clear();
         self.stack.empty_trial_folder()
     }
 
@@ -208,23 +226,15 @@ impl<'a> TrialRunner<'a> {
         }
         let mut rerun = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
         seen.late_failure = rerun.exchanges.iter().find(|one| one.has_failed()).cloned();
-        // A pool may have to drop its broken connections first.
-        if !has_recovered(baseline, &rerun) {
-            let counter = LinkCounter::start(&stack.project).await?;
-            // The invariant may have spent the patience on the same request.
-            let is_known = seen.invariant.as_ref().is_some_and(|run| fail_alike(baseline, run, &rerun));
-            let deadline = if is_known { began } else { rerun.began }.after(baseline.patience);
-            loop {
-                tokio::time::sleep(RETRY_PAUSE).await;
-                rerun = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
-                if has_recovered(baseline, &rerun) || stack.now() > deadline {
-                    break;
-                }
+        rerun = Box::pin(self.await_recovery(rerun, began, seen)).await?;
+        // A worker may handle a few more jobs, and then stop.
+        for _ in 1..recovery_runs(baseline, trial, self.scrutiny) {
+            if seen.unhealthy.is_some() || !is_working(baseline, &rerun) {
+                break;
             }
-            counter.stop().await?;
-            seen.live_links = counter.read().await?.into_keys().collect();
-            // A service may end only when it next uses a broken connection.
-            seen.unhealthy = stack.health_problem().await?;
+            stack.empty_trial_folder()?;
+            let next = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
+            rerun = Box::pin(self.await_recovery(next, stack.now(), seen)).await?;
         }
         let rerun = seen.rerun.insert(rerun);
         if seen.unhealthy.is_some() {
@@ -238,6 +248,37 @@ impl<'a> TrialRunner<'a> {
             return Ok(ProjectState::Needs(Repair::Reset));
         }
         Ok(ProjectState::Working(Box::new(rerun.clone())))
+    }
+
+    /// Repeats a failed run after the heal, because a pool may have to drop its broken connections first. Returns the last run.
+    /// `began` is when the invariant was first tried.
+    async fn await_recovery(
+        &self,
+        mut rerun: Run,
+        began: Timestamp,
+        seen: &mut Observation,
+    ) -> Result<Run, ProjectError> {
+        let stack = &self.stack;
+        let baseline = &stack.baseline;
+        if has_recovered(baseline, &rerun) {
+            return Ok(rerun);
+        }
+        let counter = LinkCounter::start(&stack.project).await?;
+        // The invariant may have spent the patience on the same request.
+        let is_known = seen.invariant.as_ref().is_some_and(|run| fail_alike(baseline, run, &rerun));
+        let deadline = if is_known { began } else { rerun.began }.after(baseline.patience);
+        loop {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            rerun = run(stack, &self.options.command, RunMode::Plain, stack.command_limit()).await?;
+            if has_recovered(baseline, &rerun) || stack.now() > deadline {
+                break;
+            }
+        }
+        counter.stop().await?;
+        seen.live_links = counter.read().await?.into_keys().collect();
+        // A service may end only when it next uses a broken connection.
+        seen.unhealthy = stack.health_problem().await?;
+        Ok(rerun)
     }
 
     /// Runs a command until it passes, or until the time for a request is over.

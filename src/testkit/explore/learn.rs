@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mesita_client::Reporter;
+use mesita_compose::reader::model::NetworkMode;
 
 use super::ExploreOptions;
+use super::contact::ContactWatch;
 use super::core::baseline::{Baseline, UsedLinks};
 use super::core::run::Run;
 use super::core::traffic::growth;
@@ -71,7 +73,11 @@ impl Stack {
                 self.reset(checkpoint).await?;
             }
             let limit = if is_on_used_data { self.generous_limit(runs[0].took) } else { FIRST_RUN_TIMEOUT };
-            let run = Box::pin(self.counted_run(&options.command, limit, &mut links)).await?;
+            let watch = ContactWatch::new(self);
+            let run = tokio::select! {
+                run = Box::pin(self.counted_run(&options.command, limit, &mut links)) => run?,
+                never = Box::pin(watch.follow()), if runs.is_empty() => match never {},
+            };
             if is_on_used_data && !run.has_passed() {
                 self.baseline.is_repeatable = false;
                 continue;
@@ -82,6 +88,9 @@ impl Stack {
                 self.baseline.services = self.running_tasks().await?.into_values().collect();
                 if !links.all.iter().any(|link| self.baseline.is_of_test(link)) {
                     self.check_reached(&run, reporter)?;
+                    // A command may also reach a container at its own address, which shows in the links.
+                    let has_contact = watch.has_contact.get() || !links.all.is_subset(&links.background);
+                    self.check_contact(&run, has_contact)?;
                 }
                 self.time_invariant(options, reporter).await?;
             }
@@ -228,6 +237,22 @@ impl Stack {
         }
         self.note_missed_ports("the command", run, reporter);
         Ok(())
+    }
+
+    /// Refuses a command that has not used the copy at all, because it would pass under every fault.
+    fn check_contact(&self, run: &Run, has_other_contact: bool) -> Result<(), ProjectError> {
+        let definitions = self.project.definitions();
+        let mut services = definitions.loaded.project.services.values();
+        let may_be_unseen = services.any(|service| service.networking.mode == NetworkMode::Host);
+        if !run.used_ports.is_empty() || has_other_contact || may_be_unseen {
+            return Ok(());
+        }
+        let variables = self.ports.iter().map(|port| address_variable(&port.service, port.container_port));
+        let ways = variables.map(|name| format!("${name}")).chain(["`mesita compose exec`".to_owned()]);
+        Err(ProjectError::Request(format!(
+            "the command has not used the copy of the project, so no fault would reach it; let it use {}",
+            Vec::from_iter(ways).join(", or ")
+        )))
     }
 
     /// Warns at once, and keeps the warnings for the report.

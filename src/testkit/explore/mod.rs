@@ -10,6 +10,7 @@
 //! 4. The `core::report_files` are written after each trial, so an interrupted exploration has its report.
 
 mod attempt;
+mod contact;
 mod core;
 mod counter;
 mod fault;
@@ -145,7 +146,7 @@ async fn start_copies<'a>(
         }
         let project = Box::pin(crate::up(cluster, files.clone())).await?;
         let ports = ObservedPort::open_all(&project, original).await?;
-        let mut stack = Stack::new(cluster, project, ports, original, options.patience);
+        let mut stack = Stack::new(cluster, project, ports, original, options.patience)?;
         let checkpoint = Box::pin(stack.set_up(options, reporter)).await?;
         let last_run = match runners.first() {
             None => Box::pin(stack.learn(&checkpoint, options, reporter)).await?,
@@ -184,6 +185,7 @@ fn plan(baseline: &Baseline, options: &ExploreOptions) -> Result<Plan, ProjectEr
     if options.invariant.is_some() {
         plan.add_crashes_after_command();
     }
+    plan.add_crashes_during_jobs(baseline);
     if plan.trials().len() == 0 {
         return Err(ProjectError::Invalid(
             "no service of the project keeps running, so there is nothing to break".to_owned(),
@@ -250,7 +252,8 @@ fn read_accepted(path: &Path) -> Result<BTreeSet<String>, ProjectError> {
     })
 }
 
-/// Creates the folder of the report. Refuses one with a page of the user, which the report would replace.
+/// Creates the folder of the report, and removes an earlier report, which would outlive an exploration that fails early. Refuses
+/// a folder with a page of the user.
 fn prepare_report_folder(folder: &Path) -> Result<(), ProjectError> {
     fs::create_dir_all(folder).map_err(ProjectError::of_file(folder))?;
     let page = folder.join(core::report_files::PAGE);
@@ -259,6 +262,10 @@ fn prepare_report_folder(folder: &Path) -> Result<(), ProjectError> {
         read => read.map_err(ProjectError::of_file(&page))?,
     };
     if content.is_empty() || core::html::is_report(&String::from_utf8_lossy(&content)) {
+        for (name, _) in Exploration::default().files() {
+            let path = folder.join(name);
+            mesita_os::files::remove(&path).map_err(ProjectError::of_file(&path))?;
+        }
         return Ok(());
     }
     Err(ProjectError::Invalid(format!(
@@ -278,6 +285,7 @@ mod tests {
         let [(name, report), ..] = Exploration::default().files();
         fs::write(folder.path().join(name), report).expect("written");
         prepare_report_folder(folder.path()).expect("an earlier report");
+        assert!(!folder.path().join(name).exists());
         fs::write(folder.path().join(name), "<title>My shop</title>").expect("written");
         let refusal = prepare_report_folder(folder.path()).expect_err("a page of the user").to_string();
         assert!(refusal.contains("index.html is no report of mesita"), "{refusal}");

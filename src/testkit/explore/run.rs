@@ -116,7 +116,8 @@ impl<'a> Recorder<'a> {
         let baseline = &stack.baseline;
         // The counter also starts the relays, so that a request does not wait for them.
         let needs_relays = trial.at.is_some() && trial.effect != Effect::Crash;
-        if needs_relays || baseline.has_test_container || hanging_worker(baseline, trial).is_some() {
+        let follows_worker = trial.is_during_job || hanging_worker(baseline, trial).is_some();
+        if needs_relays || baseline.has_test_container || follows_worker {
             recorder.counter = Some(LinkCounter::start(&stack.project).await?);
         }
         if trial.is_before_command() {
@@ -178,8 +179,12 @@ impl<'a> Recorder<'a> {
 
     async fn supervise(&self, limit: Duration) -> Result<(), ProjectError> {
         if let RunMode::Faulty { trial, earlier } = self.mode {
-            self.wait_until(limit, |run| self.is_triggered.get() || run.code.is_some()).await?;
-            let is_due = trial.is_after_command && self.run.borrow().has_passed();
+            let has_job = |run: &Run| trial.is_during_job && self.has_taken_job(trial.server(), run);
+            self.wait_until(limit, |run| self.is_triggered.get() || run.code.is_some() || has_job(run))
+                .await?;
+            // The command need not wait for its job.
+            let is_due = trial.is_during_job && self.wait_until(BACKGROUND_TIME, has_job).await?
+                || trial.is_after_command && self.run.borrow().has_passed();
             if is_due || self.is_triggered.get() {
                 Box::pin(self.hold_fault(trial, earlier)).await?;
             }
@@ -194,6 +199,15 @@ impl<'a> Recorder<'a> {
             self.replay_all(replays).await;
         }
         Ok(())
+    }
+
+    /// Whether a worker's links have carried data since the command first sent something that could be a job.
+    fn has_taken_job(&self, worker: &String, run: &Run) -> bool {
+        let writes = self.stack.baseline.routes.iter().any(|route| !route.is_safe);
+        let first_write = run.exchanges.iter().find(|one| !one.is_safe()).map(|one| one.began);
+        let since = if writes { first_write } else { Some(run.began) };
+        let last_use = self.traffic.borrow().last_use(|[client, _]| client == worker);
+        since.zip(last_use).is_some_and(|(since, last_use)| last_use > since)
     }
 
     /// Returns whether the condition has come true in time.

@@ -12,6 +12,8 @@ use mesita_client::escape::plain;
 
 use super::ExploreOptions;
 use super::attempt::TrialRunner;
+use super::core::baseline::Baseline;
+use super::core::healing::Scrutiny;
 use super::core::judge::Validity;
 use super::core::plan::{Plan, time_left};
 use super::core::results::{Exploration, TrialResult};
@@ -40,19 +42,40 @@ impl Schedule<'_> {
     /// Runs trials in one copy, until none is left or the exploration is over.
     pub(super) async fn work(&self, runner: &mut TrialRunner<'_>) -> Result<(), ProjectError> {
         while let Some(trial) = self.next_trial().await {
-            let (mut result, run) = Box::pin(runner.run(&trial, &self.found)).await;
+            let (result, run) = Box::pin(runner.run(&trial, &self.found)).await;
             self.running.borrow_mut().retain(|other| *other != trial);
-            let baseline = &runner.stack.baseline;
             if let Some(run) = run
                 && self.options.only.is_none()
             {
-                self.plan.borrow_mut().follow_up(baseline, &trial, &run, self.options.invariant.is_some());
+                let has_invariant = self.options.invariant.is_some();
+                self.plan.borrow_mut().follow_up(&runner.stack.baseline, &trial, &run, has_invariant);
             }
-            for finding in &mut result.findings {
-                finding.is_accepted = self.accepted.contains(&plain(&finding.id));
-                self.plan.borrow_mut().defer_similar(baseline, &trial, finding);
+            self.record(&runner.stack.baseline, result)?;
+            Box::pin(self.repeat_suspects(runner)).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats earlier trials from the checkpoint, with more runs after the heal, until one shows a finding.
+    async fn repeat_suspects(&self, runner: &mut TrialRunner<'_>) -> Result<(), ProjectError> {
+        for trial in std::mem::take(&mut runner.suspects) {
+            if self.is_over() {
+                break;
             }
-            self.record(result)?;
+            self.reporter.note(&format!("trying {} again, which may have caused that failure", trial.name()));
+            runner.require_reset();
+            runner.scrutiny = Scrutiny::Suspected;
+            let (result, _) = Box::pin(runner.run(&trial, &self.found)).await;
+            runner.scrutiny = Scrutiny::Usual;
+            // It has had its second look.
+            runner.passed_trials.clear();
+            if result.validity == Validity::Error
+                || !result.findings.is_empty()
+                || !result.repeated.is_empty()
+            {
+                self.found.borrow_mut().trials.retain(|earlier| earlier.trial != trial);
+                return self.record(&runner.stack.baseline, result);
+            }
         }
         Ok(())
     }
@@ -84,7 +107,11 @@ impl Schedule<'_> {
     }
 
     /// Shows the progress, and writes the report.
-    fn record(&self, result: TrialResult) -> Result<(), ProjectError> {
+    fn record(&self, baseline: &Baseline, mut result: TrialResult) -> Result<(), ProjectError> {
+        for finding in &mut result.findings {
+            finding.is_accepted = self.accepted.contains(&plain(&finding.id));
+            self.plan.borrow_mut().defer_similar(baseline, &result.trial, finding);
+        }
         let mut found = self.found.borrow_mut();
         found.not_tried = self.running.borrow().iter().chain(self.plan.borrow().trials()).cloned().collect();
         let done = found.trials.len() + 1;

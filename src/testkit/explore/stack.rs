@@ -13,6 +13,7 @@ use tokio::process::Command;
 use super::core::baseline::{Baseline, ReplicaAccess};
 use super::core::command_line::replace_port;
 use super::ports::ObservedPort;
+use crate::attached::{EXPLORATION_VARIABLE, ExploredCopy};
 use crate::health::is_running;
 use crate::jobs::could_be_job;
 use crate::{COPY_VARIABLE, Checkpoint, Project, ProjectError, TestCluster, address_variable};
@@ -33,6 +34,8 @@ pub(super) struct Stack {
     /// For each service with `network_mode: service:NAME`, that name.
     network_owners: BTreeMap<String, String>,
     cluster_address: String,
+    /// The value of [`EXPLORATION_VARIABLE`].
+    description: String,
     clock: SystemClock,
 }
 
@@ -43,7 +46,10 @@ impl Stack {
         ports: Vec<ObservedPort>,
         original: &mesita_compose::reader::Project,
         patience: Duration,
-    ) -> Self {
+    ) -> Result<Self, ProjectError> {
+        let addresses = ports.iter().map(|port| (port.service.clone(), port.container_port, port.address));
+        let copy = ExploredCopy::new(cluster, &project, &original.name, addresses.collect())?;
+        let description = serde_json::to_string(&copy).map_err(ProjectError::of_request)?;
         let mut baseline = Baseline::default();
         baseline.patience = patience;
         let mut network_owners = BTreeMap::new();
@@ -58,8 +64,9 @@ impl Stack {
             }
         }
         let possible_jobs = original.services.iter().filter(|(_, service)| could_be_job(service));
-        Self {
+        Ok(Self {
             project,
+            description,
             ports,
             listens: Vec::new(),
             baseline,
@@ -68,7 +75,7 @@ impl Stack {
             network_owners,
             cluster_address: cluster.target.address().to_owned(),
             clock: SystemClock::new(),
-        }
+        })
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -119,6 +126,7 @@ impl Stack {
         }
         command.env("COMPOSE_PROJECT_NAME", self.project.name()).env(COPY_VARIABLE, self.project.name());
         command.env("MESITA_ADDR", &self.cluster_address);
+        command.env(EXPLORATION_VARIABLE, &self.description);
         command.env("MESITA_TRIAL_DIR", self.trial_folder());
         command
     }

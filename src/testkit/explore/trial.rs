@@ -1,6 +1,7 @@
 //! Runs one trial: an attempt with a fault. A control run and a second attempt confirm its findings.
 //!
-//! Those two begin at the checkpoint, so a finding cannot come from an earlier trial.
+//! Those two begin at the checkpoint, so a finding cannot come from an earlier trial. A failure that does not repeat there makes
+//! the earlier trials suspects, and the schedule runs them again.
 
 use std::cell::RefCell;
 
@@ -19,6 +20,8 @@ use super::fault::DELAY;
 use super::run::{RunMode, run};
 use crate::ProjectError;
 
+/// The number of earlier trials that are repeated after a failure that does not repeat.
+const MAX_SUSPECTS: usize = 3;
 /// Lines at the end of a container's log that are read.
 const MAX_READ_LINES: usize = 10_000;
 
@@ -73,10 +76,16 @@ impl TrialRunner<'_> {
         observed?;
         logged?;
 
+        let earlier_trials = self.passed_trials.clone();
         self.probe_possible_links(result).await?;
         let is_suspect = !result.unconfirmed.is_empty();
         if is_suspect {
             self.confirm(result, &first.run).await?;
+            if result.findings.is_empty() {
+                self.suspects = earlier_trials.into_iter().rev().take(MAX_SUSPECTS).collect();
+            }
+        } else if result.findings.is_empty() && result.repeated.is_empty() {
+            self.passed_trials.push(trial.clone());
         }
         result.notes.extend(transient_failure(&self.stack.baseline, &first));
         result.validity = match validity(&self.stack.baseline, trial, &first.run) {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::docker::{MountSource, Parameter};
+use mesita_api::members::TakeMember as _;
 use mesita_api::task_labels::PROJECT;
 use mesita_base::time::Timestamp;
 use mesita_compose::reader::model::FileContent;
@@ -26,7 +27,7 @@ pub const FILES_CHANGED_AT: &str = "mesita/files-changed-at";
 pub(super) fn without_change_time(app: &Value) -> Value {
     let mut app = app.clone();
     if let Some(labels) = app.get_mut("labels").and_then(Value::as_object_mut) {
-        labels.shift_remove(FILES_CHANGED_AT);
+        labels.take_member(FILES_CHANGED_AT);
     }
     app
 }

@@ -1,6 +1,7 @@
 //! Removes from definitions what only the cluster decides.
 
 use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::members::TakeMember as _;
 use mesita_definitions::routes::{REMOVED_BY_RELEASE, ROUTES_TAKEN_AT};
 use serde_json::Value;
 
@@ -9,7 +10,7 @@ pub(super) fn without_default_role(mut definition: Value) -> Value {
     if definition["role"] == "*"
         && let Some(members) = definition.as_object_mut()
     {
-        members.shift_remove("role");
+        members.take_member("role");
     }
     definition
 }
@@ -19,7 +20,7 @@ pub(super) fn without_default_role(mut definition: Value) -> Value {
 pub(super) fn drop_container_state(app_or_group: &mut Value) {
     if let Some(labels) = app_or_group.get_mut("labels").and_then(Value::as_object_mut) {
         for name in [KEPT_CONTAINER, ROUTES_TAKEN_AT, REMOVED_BY_RELEASE] {
-            labels.shift_remove(name);
+            labels.take_member(name);
         }
     }
     for key in ["apps", "groups"] {

@@ -1,5 +1,6 @@
 //! Converts the values of a document in the long form to the types of the `schema`, and orders the keys.
 
+use mesita_api::members::TakeMember as _;
 use serde_json::{Map, Value, json};
 
 use super::schema::{self, Keys, Shape};
@@ -27,16 +28,49 @@ pub(super) fn project(name: &str, document: &Value, notation: Notation) -> Value
     );
     all.extend(record(document, schema::PROJECT, notation));
     if notation == Notation::Json {
-        all.shift_remove("models");
+        all.take_member("models");
         all.extend(extensions(document, notation));
         all.sort_keys();
     }
     Value::Object(all)
 }
 
-/// One service.
-pub(super) fn service(service: &Value, notation: Notation) -> Value {
-    Value::Object(record(service, schema::SERVICE, notation))
+/// One service as compact JSON.
+pub(super) fn service_text(service: &Value) -> String {
+    compact_text(&record(service, schema::SERVICE, Notation::Json).into(), Shape::Record(schema::SERVICE))
+}
+
+/// Writes a converted value with the keys in the order of Compose. A hash depends on that order, and in the library, a `Value`
+/// does not keep it.
+fn compact_text(value: &Value, shape: Shape) -> String {
+    let members: Vec<(&String, &Value, Shape)> = match (value, shape) {
+        (_, Shape::Explicit(inner)) => return compact_text(value, *inner),
+        (Value::Array(list), Shape::List(item)) => {
+            return format!(
+                "[{}]",
+                Vec::from_iter(list.iter().map(|one| compact_text(one, *item))).join(",")
+            );
+        }
+        (Value::Object(map), Shape::Record(keys) | Shape::Embedded(keys)) => {
+            let member = |(key, shape): &(&str, Shape)| {
+                map.get_key_value(*key).map(|(key, value)| (key, value, *shape))
+            };
+            keys.iter().filter_map(member).collect()
+        }
+        (Value::Object(map), Shape::Ulimit) => {
+            let limits = ["soft", "hard"].into_iter().filter_map(|key| map.get_key_value(key));
+            limits.map(|(key, value)| (key, value, Shape::Integer)).collect()
+        }
+        (Value::Object(map), Shape::Map(entry)) => {
+            map.iter().map(|(key, value)| (key, value, *entry)).collect()
+        }
+        // The keys of all other objects are sorted.
+        _ => return value.to_string(),
+    };
+    let texts = members
+        .into_iter()
+        .map(|(key, value, shape)| format!("{}:{}", json!(key), compact_text(value, shape)));
+    format!("{{{}}}", Vec::from_iter(texts).join(","))
 }
 
 /// Any value, with the keys of all its mappings in order.
@@ -207,4 +241,25 @@ fn hosts(value: &Value) -> Vec<String> {
     }
     hosts.sort();
     hosts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hashed_text_does_not_depend_on_the_order_in_a_value() {
+        let service = json!({
+            "image": "x", "cap_add": ["A"], "labels": { "b": "1", "a": "2" }, "ulimits": { "nofile": { "soft": 1, "hard": 2 } },
+            "ports": [{ "target": 80, "published": "80", "mode": "ingress", "protocol": "tcp" }],
+            "blkio_config": { "device_read_bps": [{ "path": "/dev/a", "rate": "1k" }], "weight": 10 },
+            "networks": { "z": { "priority": 1, "aliases": ["w"] }, "default": null },
+            "deploy": { "mode": "global", "resources": { "limits": { "memory": "1m", "cpus": "0.5" } } },
+        });
+        let mut value = Value::from(record(&service, schema::SERVICE, Notation::Json));
+        let in_order_of_insertion = value.to_string();
+        value.sort_all_objects();
+        assert_ne!(value.to_string(), in_order_of_insertion);
+        assert_eq!(compact_text(&value, Shape::Record(schema::SERVICE)), in_order_of_insertion);
+    }
 }

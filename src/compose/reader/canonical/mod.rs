@@ -15,6 +15,7 @@ mod yaml_text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::members::TakeMember as _;
 use serde_json::{Map, Value, json};
 pub use yaml_text::yaml_text;
 
@@ -63,7 +64,7 @@ impl Canonical {
         let long_form = LongForm { folder, resolves_paths: !skipped.path_resolution };
         let mut value = long_form.value(document, &mut Vec::new());
         if let Some(top) = value.as_object_mut() {
-            top.shift_remove("version");
+            top.take_member("version");
             if !skipped.normalization {
                 let none = Variables::default();
                 defaults::add(
@@ -90,10 +91,10 @@ impl Canonical {
                 continue;
             };
             if !skipped.env_files {
-                service.shift_remove("env_file");
+                service.take_member("env_file");
                 service.insert("environment".to_owned(), json!(typed.process.environment));
             }
-            service.shift_remove("label_file");
+            service.take_member("label_file");
             service.insert("labels".to_owned(), json!(typed.labels));
             if let Some(Value::Object(dependencies)) = service.get_mut("depends_on") {
                 dependencies.retain(|other, _| chosen.is_empty() || needed.contains(other));
@@ -150,9 +151,9 @@ impl Canonical {
                 });
             }
             if let Some(Value::Object(deploy)) = service.get_mut("deploy") {
-                deploy.shift_remove("replicas");
+                deploy.take_member("replicas");
             }
-            escaped_json(&fields::service(&service, Notation::Json).to_string())
+            escaped_json(&fields::service_text(&service))
         };
         entries(&self.document["services"]).map(|(name, service)| (name.clone(), hashed(service))).collect()
     }

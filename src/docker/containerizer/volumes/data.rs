@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Weak};
 
-use bollard::models::{ContainerState, Volume, VolumeCreateRequest};
+use bollard::models::{ContainerInspectResponse, ContainerState, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListContainersOptionsBuilder, ListVolumesOptionsBuilder};
 use mesita_agent::containerizer::KeptArchives;
 use mesita_api::docker::{bound_folder, is_name};
@@ -162,9 +162,13 @@ impl EngineVolumes {
     /// # Errors
     /// The engine refuses, or does not answer.
     pub async fn pause(&self, container: &str) -> Result<(), TransferError> {
-        let state = self.state_of(container).await?;
+        let client = self.client().await?;
+        let found = if_present(client.read_container(container).await).map_err(TransferError::passing)?;
+        let Some(ContainerInspectResponse { id: Some(id), state: Some(state), .. }) = found else {
+            return Ok(());
+        };
         if state.running == Some(true) && state.paused != Some(true) {
-            self.client().await?.pause_container(container).await.map_err(|error| no_answer(&error))?;
+            crate::engine::pause(client, &id).await.map_err(|error| no_answer(&error))?;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::marathon::{App, Detail, MarathonError, Mode, Pod};
+use mesita_api::members::TakeMember as _;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{
     AppSpec, Apps, Group, Groups, ReadError, UnknownKeys, check_change, ids, needed_apps,
@@ -436,7 +437,7 @@ pub(super) fn unread(problem: ReadError) -> MarathonError {
 fn read(body: &Map<String, Value>, stored: Option<&App>) -> Result<App, MarathonError> {
     let mut body = body.clone();
     // Clients may send back the result of a GET, so ignore its read-only `version`.
-    body.shift_remove("version");
+    body.take_member("version");
     let value =
         stored.map_or_else(|| Value::Object(body.clone()), |stored| mesita_definitions::merge(stored, &body));
     let mut app = mesita_definitions::read(&value, UnknownKeys::Ignore).map_err(unread)?;

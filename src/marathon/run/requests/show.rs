@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::jobs::Time;
 use mesita_api::marathon::{Embed, HealthCheck, MarathonError, TaskAddress};
+use mesita_api::members::TakeMember as _;
 use mesita_api::tasks::is_terminal;
 use mesita_api::v1::CheckStatusInfo;
 use mesita_base::time::Timestamp;
@@ -85,7 +86,7 @@ pub(super) fn definition(version: &AppVersion) -> Definition {
     } else if let Some(checks) = app.0.get_mut("healthChecks") {
         show_port_indexes(checks);
     }
-    app.0.shift_remove("generatedPorts");
+    app.0.take_member("generatedPorts");
     app.set("version", stamp(version.version_ns));
     let info = json!({
         "lastScalingAt": stamp(version.last_scaling_ns),

@@ -17,6 +17,30 @@ const STALL_TIME: Duration = Duration::from_secs(2);
 /// a little later.
 const WORKER_SETTLE_TIME: Duration = Duration::from_secs(2);
 
+/// How closely a trial checks that the project keeps working after the heal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scrutiny {
+    Usual,
+    /// The trial may have caused a failure that showed only later.
+    Suspected,
+}
+
+/// The number of runs of the command that must pass after a heal. A quick command gets more of them.
+pub(crate) fn recovery_runs(baseline: &Baseline, trial: &Trial, scrutiny: Scrutiny) -> u128 {
+    let breaks_worker = trial.effect != Effect::Crash && baseline.is_worker(&trial.services[0])
+        || baseline
+            .links
+            .iter()
+            .any(|link| link[1] == *trial.server() && trial.affects(link) && baseline.is_worker(&link[0]));
+    let (seconds, fewest, most) = match scrutiny {
+        _ if baseline.needs_checkpoint => return 1,
+        Scrutiny::Suspected => (30, 4, 30),
+        Scrutiny::Usual if breaks_worker => (3, 2, 6),
+        Scrutiny::Usual => return 1,
+    };
+    (seconds * 1_000 / baseline.command_time.as_millis().max(1)).clamp(fewest, most)
+}
+
 /// What the command does under its fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommandProgress {

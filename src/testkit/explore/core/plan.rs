@@ -81,6 +81,17 @@ impl Plan {
         }
     }
 
+    /// Adds a crash of each worker at the moment when it has taken a job, which is how queues lose work.
+    pub(crate) fn add_crashes_during_jobs(&mut self, baseline: &Baseline) {
+        let takes_jobs = |name: &&String| {
+            baseline.is_worker(name) && baseline.links.iter().any(|[client, _]| client == *name)
+        };
+        for (index, worker) in baseline.services.iter().filter(takes_jobs).enumerate() {
+            let crash = Trial::new(Effect::Crash, std::slice::from_ref(worker));
+            self.add(4 + index * RARE_STEP, Trial { is_during_job: true, ..crash });
+        }
+    }
+
     /// A plan with nothing but this trial.
     pub(crate) fn only(trial: Trial) -> Self {
         Self { queue: vec![(0, trial)], ..Self::default() }
@@ -113,7 +124,7 @@ impl Plan {
     /// The trial with this name, also at a route or with load.
     pub(crate) fn find(&self, baseline: &Baseline, name: &str) -> Option<Trial> {
         let mut all = Vec::from_iter(self.trials().cloned());
-        for trial in self.trials().filter(|trial| !trial.is_after_command) {
+        for trial in self.trials().filter(|trial| !trial.has_own_moment()) {
             for Route { name: route, .. } in &baseline.routes {
                 all.push(Trial { at: Some(route.clone()), ..trial.clone() });
                 if trial.effect == Effect::Hang {
@@ -126,7 +137,7 @@ impl Plan {
 
     /// Adds what the run of the last trial has left open.
     pub(crate) fn follow_up(&mut self, baseline: &Baseline, trial: &Trial, run: &Run, has_invariant: bool) {
-        if trial.load.is_none() && !trial.is_after_command {
+        if trial.load.is_none() && !trial.has_own_moment() {
             self.add_load(baseline, trial, run);
             self.add_later_start(baseline, trial, run, has_invariant);
         }

@@ -29,16 +29,31 @@ pub struct Trial {
     /// Whether the fault begins only when the command has passed.
     #[serde(rename = "afterCommand", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_after_command: bool,
+    /// Whether a worker crashes when it has just taken a job of the command.
+    #[serde(rename = "duringJob", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_during_job: bool,
 }
 
 impl Trial {
     pub(crate) fn new(effect: Effect, services: &[String]) -> Self {
-        Self { effect, services: services.to_vec(), at: None, load: None, is_after_command: false }
+        Self {
+            effect,
+            services: services.to_vec(),
+            at: None,
+            load: None,
+            is_after_command: false,
+            is_during_job: false,
+        }
     }
 
     /// Whether the fault is in effect when the command starts.
     pub(crate) fn is_before_command(&self) -> bool {
-        self.at.is_none() && !self.is_after_command
+        self.at.is_none() && !self.has_own_moment()
+    }
+
+    /// Whether its beginning depends on something other than a request, so that it has no variants at routes.
+    pub(crate) fn has_own_moment(&self) -> bool {
+        self.is_after_command || self.is_during_job
     }
 
     /// Such as `hang`.
@@ -70,6 +85,7 @@ impl Trial {
             (Some(route), _) => format!("{} at {route}", self.fault_name()),
             (None, Some(route)) => format!("{} with many {route}", self.fault_name()),
             (None, None) if self.is_after_command => format!("{} after the command", self.fault_name()),
+            (None, None) if self.is_during_job => format!("{} during a job", self.fault_name()),
             (None, None) => self.fault_name(),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-pub(super) struct LockTable<K, L>(Mutex<BTreeMap<K, Weak<L>>>);
+pub(crate) struct LockTable<K, L>(Mutex<BTreeMap<K, Weak<L>>>);
 
 impl<K, L> Default for LockTable<K, L> {
     fn default() -> Self {
@@ -12,7 +12,7 @@ impl<K, L> Default for LockTable<K, L> {
 }
 
 impl<K: Ord, L: Default> LockTable<K, L> {
-    pub(super) fn get(&self, key: K) -> Arc<L> {
+    pub(crate) fn get(&self, key: K) -> Arc<L> {
         let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = locks.get(&key).and_then(Weak::upgrade).unwrap_or_default();

@@ -1,0 +1,38 @@
+//! Timers for the waits of a test. They belong to the cluster's runtime, because the test may have paused the clock of its own.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+/// Polls a future so that its timers are those of `runtime`.
+pub(super) async fn with_timers_of<T>(runtime: &Handle, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    std::future::poll_fn(|context| {
+        let _entered = runtime.enter();
+        work.as_mut().poll(context)
+    })
+    .await
+}
+
+/// Waits for a real duration, even after the cluster has ended.
+pub(super) async fn sleep(runtime: &Handle, duration: Duration) {
+    let mut timer = tokio::task::JoinSet::new();
+    timer.spawn_on(async move { tokio::time::sleep(duration).await }, runtime);
+    if timer.join_next().await.is_some_and(|slept| slept.is_err()) {
+        tokio::time::sleep(duration).await;
+    }
+}
+
+/// `None` if the work takes longer than `limit`. The work keeps the timers of its caller.
+pub(super) async fn timeout<T>(
+    runtime: &Handle,
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = sleep(runtime, limit) => None,
+    }
+}

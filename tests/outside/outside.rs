@@ -1,0 +1,113 @@
+//! The library in someone else's test suite. `OUTSIDE_IMAGE` names an image with BusyBox.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use mesita::cluster::{Cluster, Executor, ProjectOptions};
+use serde_json::json;
+
+/// Features that change what the user's own code does, by their crates.
+const INTRUSIVE_FEATURES: [(&str, &[&str]); 7] = [
+    ("serde_json", &["preserve_order", "float_roundtrip", "arbitrary_precision", "unbounded_depth"]),
+    ("rustls", &["ring", "aws_lc_rs", "custom-provider", "fips", "prefer-post-quantum"]),
+    ("toml", &["preserve_order"]),
+    ("log", &["max_level_", "release_max_level_"]),
+    ("tracing", &["max_level_", "release_max_level_", "log"]),
+    ("flate2", &["zlib"]),
+    ("mimalloc", &["override"]),
+];
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_CHECKS: usize = 300;
+
+fn output_of(words: &[&str]) -> String {
+    let output = Command::new(words[0]).args(&words[1..]).output().expect("a program");
+    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+fn the_library_enables_no_feature_that_changes_the_code_of_its_user() {
+    assert_eq!(json!({ "b": 1, "a": 1 }).to_string(), r#"{"a":1,"b":1}"#);
+    let tree = output_of(&[
+        env!("CARGO"),
+        "tree",
+        "--offline",
+        "--edges=normal,dev",
+        "--prefix=none",
+        "--format={lib} {f}",
+    ]);
+    assert!(tree.lines().any(|line| line.starts_with("rustls ")), "{tree}");
+    for (name, features) in tree.lines().filter_map(|line| line.split_once(' ')) {
+        let intrusive =
+            INTRUSIVE_FEATURES.iter().filter(|(other, _)| *other == name).flat_map(|(_, all)| *all);
+        for beginning in intrusive {
+            assert!(!features.split(',').any(|feature| feature.starts_with(beginning)), "{name}: {features}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "the next test runs it, and kills it"]
+fn victim() {
+    let cluster = Cluster::builder().executor(Executor::Docker).start_blocking().unwrap();
+    let pid_file = std::env::var("PID_FILE").unwrap();
+    // The program is not the first process of its task.
+    let cmd = format!("sh -c 'echo $$ >{pid_file}; exec sleep 1000'; true");
+    cluster.deploy(json!({ "id": "/process", "cmd": cmd, "cpus": 0.1, "mem": 32 })).unwrap();
+    cluster.wait_healthy("/process", Duration::from_secs(60)).unwrap();
+    let options = ProjectOptions::container("db", &std::env::var("OUTSIDE_IMAGE").unwrap(), [80])
+        .service_command("db", ["sleep", "1000"])
+        .override_yaml(
+            "{services: {db: {pull_policy: never, volumes: ['data:/data']}}, volumes: {data: {}}}",
+        );
+    let project = cluster.up(options).unwrap();
+    println!("\nproject {}", project.name());
+    loop {
+        std::thread::park();
+    }
+}
+
+#[test]
+fn nothing_survives_the_kill_of_a_test() {
+    let folder = tempfile::tempdir().unwrap();
+    let temporary = folder.path().join("tmp");
+    fs::create_dir(&temporary).unwrap();
+    let pid_file = folder.path().join("pid");
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--ignored", "--nocapture", "victim"]).env("PID_FILE", &pid_file).env("TMPDIR", &temporary);
+    let mut victim = command.stdout(Stdio::piped()).process_group(0).spawn().unwrap();
+    let mut lines = BufReader::new(victim.stdout.take().unwrap()).lines();
+    let project = lines.find_map(|line| Some(line.unwrap().strip_prefix("project ")?.to_owned())).unwrap();
+    let filter = format!("--filter=name={project}");
+    let status = format!("/proc/{}/cmdline", fs::read_to_string(pid_file).unwrap().trim());
+    let leftovers = || {
+        [
+            // That of a zombie is empty.
+            fs::read_to_string(&status).unwrap_or_default(),
+            output_of(&["docker", "ps", "--all", "--quiet", &filter]),
+            output_of(&["docker", "network", "ls", "--quiet", &filter]),
+            output_of(&["docker", "volume", "ls", "--quiet", &filter]),
+            fs::read_dir(&temporary).unwrap().map(|entry| format!("{:?}", entry.unwrap().path())).collect(),
+        ]
+    };
+    assert!(leftovers().iter().all(|found| !found.is_empty()), "{:?}", leftovers());
+    // As nextest does after a timeout.
+    output_of(&["sh", "-c", &format!("kill -9 -{}", victim.id())]);
+    victim.wait().unwrap();
+    for _ in (0..MAX_CHECKS).take_while(|_| !leftovers().concat().is_empty()) {
+        std::thread::sleep(CHECK_INTERVAL);
+    }
+    assert_eq!(leftovers(), [""; 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_take_real_time_while_the_clock_of_the_test_is_paused() {
+    let cluster = Cluster::builder().executor(Executor::Docker).start().await.unwrap();
+    cluster.deploy(json!({ "id": "/s", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32 })).await.unwrap();
+    cluster.wait_healthy("/s", Duration::from_secs(60)).await.unwrap();
+    let refusal = cluster.up(ProjectOptions::container("db", "db", [])).await.unwrap_err();
+    assert!(refusal.to_string().contains("the clock of this runtime is paused"), "{refusal}");
+}
