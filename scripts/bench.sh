@@ -10,6 +10,7 @@ for bench in cluster embedding simulator consensus failover forwarding ingress s
     cargo bench --locked --profile dist --bench "$bench" || incomplete+=("$bench")
 done
 benches/server.sh || incomplete+=(server)
+benches/dependency.sh || incomplete+=(dependency)
 if [ "${#incomplete[@]}" -gt 0 ]; then
     echo "not measured in full: ${incomplete[*]}" >&2
     exit 1

@@ -38,8 +38,9 @@ impl TimedExploration {
 
     /// When a bug was first reported as a finding.
     fn found(&self, bug: &str) -> Option<Duration> {
+        let doubts = ["attempts)", "fault)", "(unconfirmed)"];
         let is_confirmed =
-            |part: &str| part.contains(bug) && !part.ends_with("attempts)") && !part.ends_with("fault)");
+            |part: &str| part.contains(bug) && !doubts.iter().any(|doubt| part.ends_with(doubt));
         self.lines.iter().find(|(_, line)| line.split("; ").any(is_confirmed)).map(|(time, _)| *time)
     }
 }
@@ -101,7 +102,7 @@ pub(crate) fn measure() {
             "",
             &seconds(last),
             "",
-            "all in 600 s",
+            "all in 300 s",
         );
     }
     let mended = explore(program(), &[], "all", usize::MAX);

@@ -364,7 +364,8 @@ fn a_worker_that_stops_after_one_more_job_is_found() {
 #[test]
 fn a_crash_during_a_job_shows_that_the_job_is_lost() {
     let Some(shop) = with_worker("wget -qO- db; sleep 1.5; touch /data/done") else { return };
-    let invariant = format!("{} compose exec -T web busybox test -e /data/done", env!("CARGO_BIN_EXE_mesita"));
+    let invariant =
+        format!("{} compose exec -T web busybox test -e /data/done", env!("CARGO_BIN_EXE_mesita"));
     let flags = ["--patience", "4s", "--invariant", &invariant, "--only", "crash worker during a job"];
     // The command only hands the job over, and reaches no port.
     let script = format!(

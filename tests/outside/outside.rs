@@ -52,12 +52,13 @@ fn the_library_enables_no_feature_that_changes_the_code_of_its_user() {
 #[test]
 #[ignore = "the next test runs it, and kills it"]
 fn victim() {
-    let cluster = Cluster::builder().executor(Executor::Docker).start_blocking().unwrap();
+    let processes = Cluster::builder().executor(Executor::Process).start_blocking().unwrap();
     let pid_file = std::env::var("PID_FILE").unwrap();
     // The program is not the first process of its task.
     let cmd = format!("sh -c 'echo $$ >{pid_file}; exec sleep 1000'; true");
-    cluster.deploy(json!({ "id": "/process", "cmd": cmd, "cpus": 0.1, "mem": 32 })).unwrap();
-    cluster.wait_healthy("/process", Duration::from_secs(60)).unwrap();
+    processes.deploy(json!({ "id": "/process", "cmd": cmd, "cpus": 0.1, "mem": 32 })).unwrap();
+    processes.wait_healthy("/process", Duration::from_secs(60)).unwrap();
+    let cluster = Cluster::builder().executor(Executor::Docker).start_blocking().unwrap();
     let options = ProjectOptions::container("db", &std::env::var("OUTSIDE_IMAGE").unwrap(), [80])
         .service_command("db", ["sleep", "1000"])
         .override_yaml(
@@ -105,9 +106,10 @@ fn nothing_survives_the_kill_of_a_test() {
 
 #[tokio::test(start_paused = true)]
 async fn waits_take_real_time_while_the_clock_of_the_test_is_paused() {
-    let cluster = Cluster::builder().executor(Executor::Docker).start().await.unwrap();
+    let cluster = Cluster::builder().executor(Executor::Process).start().await.unwrap();
     cluster.deploy(json!({ "id": "/s", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32 })).await.unwrap();
     cluster.wait_healthy("/s", Duration::from_secs(60)).await.unwrap();
+    let cluster = Cluster::builder().executor(Executor::Docker).start().await.unwrap();
     let refusal = cluster.up(ProjectOptions::container("db", "db", [])).await.unwrap_err();
     assert!(refusal.to_string().contains("the clock of this runtime is paused"), "{refusal}");
 }

@@ -119,6 +119,7 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
         clock,
         plan: RefCell::new(plan),
         running: RefCell::default(),
+        pending: RefCell::default(),
         found: RefCell::new(found),
     };
     try_join_all(runners.iter_mut().map(|runner| Box::pin(schedule.work(runner)))).await?;

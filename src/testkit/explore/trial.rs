@@ -14,7 +14,7 @@ use super::core::judge::{
 };
 use super::core::results::{Exploration, TrialResult, first_line};
 use super::core::run::Run;
-use super::core::timeline::{EntryKind, Timeline};
+use super::core::timeline::Timeline;
 use super::core::trial::{Effect, Trial};
 use super::fault::DELAY;
 use super::run::{RunMode, run};
@@ -25,39 +25,103 @@ const MAX_SUSPECTS: usize = 3;
 /// Lines at the end of a container's log that are read.
 const MAX_READ_LINES: usize = 10_000;
 
+/// What the first attempt of a trial has left for its confirmation, which any copy of the project can run.
+pub(super) struct Evidence {
+    first: Observation,
+    /// The trials that had left the project working before it.
+    earlier_trials: Vec<Trial>,
+}
+
+impl Evidence {
+    pub(super) fn run(&self) -> &Run {
+        &self.first.run
+    }
+}
+
 impl TrialRunner<'_> {
-    /// Returns the result, and the run of the first attempt unless there was an error.
-    pub(super) async fn run(
+    /// Runs a whole trial.
+    pub(super) async fn run(&mut self, trial: &Trial, exploration: &RefCell<Exploration>) -> TrialResult {
+        let (mut result, evidence) = Box::pin(self.begin(trial, exploration)).await;
+        if let Some(evidence) = evidence
+            && !result.unconfirmed.is_empty()
+        {
+            Box::pin(self.conclude(&mut result, evidence, exploration)).await;
+        }
+        result
+    }
+
+    /// Runs the first attempt. There is no evidence after an error. Otherwise a result with unconfirmed findings needs
+    /// [`Self::conclude`], and any other one is final.
+    pub(super) async fn begin(
         &mut self,
         trial: &Trial,
         exploration: &RefCell<Exploration>,
-    ) -> (TrialResult, Option<Run>) {
+    ) -> (TrialResult, Option<Evidence>) {
         let mut reproduce = self.options.invocation.clone();
         // The invocation ends with `--` and the command.
         let end_of_flags = reproduce.len().saturating_sub(self.options.command.len() + 1);
         reproduce.splice(end_of_flags..end_of_flags, ["--only".to_owned(), trial.name()]);
         let mut result = TrialResult::new(trial.clone(), reproduce);
-        match Box::pin(self.fill_in(&mut result, exploration)).await {
-            Ok(run) => (result, Some(run)),
+        let mut first = Observation::default();
+        let observed = Box::pin(self.first_attempt(trial, &mut first)).await;
+        result.packets = first.run.packets;
+        result.unconfirmed = judge(&self.stack.baseline, trial, &first);
+        self.sort_out_known(&mut result, &exploration.borrow());
+        let mut logged = Ok(());
+        let is_new = !result.findings.is_empty() || !result.unconfirmed.is_empty();
+        if is_new {
+            let mut timeline = Timeline::new(&self.stack.baseline, trial, &first);
+            logged = self.add_logs(&mut timeline).await;
+            result.timeline = timeline.into_entries();
+        }
+        if let Err(error) = observed.and(logged) {
+            result.notes.push(error.to_string());
+            return (result, None);
+        }
+        let earlier_trials = self.passed_trials.clone();
+        if !is_new && result.repeated.is_empty() {
+            self.passed_trials.push(trial.clone());
+        }
+        result.notes.extend(transient_failure(&self.stack.baseline, &first));
+        result.validity = self.validity_of(&result, &first.run, !result.unconfirmed.is_empty());
+        (result, Some(Evidence { first, earlier_trials }))
+    }
+
+    /// Confirms or dismisses what the first attempt has seen. After an error, `result` keeps what was seen until then.
+    pub(super) async fn conclude(
+        &mut self,
+        result: &mut TrialResult,
+        evidence: Evidence,
+        exploration: &RefCell<Exploration>,
+    ) {
+        // Another trial may have confirmed the same failure in the meantime.
+        self.sort_out_known(result, &exploration.borrow());
+        let concluded = async {
+            self.probe_possible_links(result).await?;
+            let is_suspect = !result.unconfirmed.is_empty();
+            if is_suspect {
+                self.confirm(result, &evidence.first.run).await?;
+            }
+            Ok::<_, ProjectError>(is_suspect)
+        };
+        match Box::pin(concluded).await {
+            Ok(is_suspect) => {
+                result.validity = self.validity_of(result, &evidence.first.run, is_suspect);
+                if is_suspect && result.findings.is_empty() {
+                    self.suspects = evidence.earlier_trials.into_iter().rev().take(MAX_SUSPECTS).collect();
+                }
+            }
             Err(error) => {
+                result.validity = Validity::Error;
                 result.notes.push(error.to_string());
-                (result, None)
             }
         }
     }
 
-    /// After an error, `result` keeps what was seen until then.
-    async fn fill_in(
-        &mut self,
-        result: &mut TrialResult,
-        exploration: &RefCell<Exploration>,
-    ) -> Result<Run, ProjectError> {
-        let trial = &result.trial.clone();
-        let mut first = Observation::default();
-        let observed = self.first_attempt(trial, &mut first).await;
-        result.packets = first.run.packets;
-        for finding in judge(&self.stack.baseline, trial, &first) {
-            let earlier = exploration.borrow();
+    /// Leaves only those findings unconfirmed that no other trial has confirmed.
+    fn sort_out_known(&self, result: &mut TrialResult, earlier: &Exploration) {
+        let trial = &result.trial;
+        for finding in std::mem::take(&mut result.unconfirmed) {
             if earlier.findings().any(|(_, known)| known.id == finding.id) {
                 result.notes.push(format!("{} (as in an earlier trial)", first_line(&finding.text)));
                 result.repeated.push(finding.id);
@@ -67,34 +131,16 @@ impl TrialRunner<'_> {
                 result.unconfirmed.push(finding);
             }
         }
-        let mut logged = Ok(());
-        if !result.findings.is_empty() || !result.unconfirmed.is_empty() {
-            let mut timeline = Timeline::new(&self.stack.baseline, trial, &first);
-            logged = self.add_logs(&mut timeline).await;
-            result.timeline = timeline.into_entries();
-        }
-        observed?;
-        logged?;
+    }
 
-        let earlier_trials = self.passed_trials.clone();
-        self.probe_possible_links(result).await?;
-        let is_suspect = !result.unconfirmed.is_empty();
-        if is_suspect {
-            self.confirm(result, &first.run).await?;
-            if result.findings.is_empty() {
-                self.suspects = earlier_trials.into_iter().rev().take(MAX_SUSPECTS).collect();
-            }
-        } else if result.findings.is_empty() && result.repeated.is_empty() {
-            self.passed_trials.push(trial.clone());
-        }
-        result.notes.extend(transient_failure(&self.stack.baseline, &first));
-        result.validity = match validity(&self.stack.baseline, trial, &first.run) {
+    /// `is_suspect` says whether the first attempt has seen something that needs a confirmation.
+    fn validity_of(&self, result: &TrialResult, first: &Run, is_suspect: bool) -> Validity {
+        match validity(&self.stack.baseline, &result.trial, first) {
             without_effect @ (Validity::HitNothing | Validity::NoLoad) => without_effect,
             _ if !result.findings.is_empty() || !result.repeated.is_empty() => Validity::Valid,
             Validity::Valid if is_suspect => Validity::Inconclusive,
             other => other,
-        };
-        Ok(first.run)
+        }
     }
 
     async fn first_attempt(&mut self, trial: &Trial, seen: &mut Observation) -> Result<(), ProjectError> {
@@ -181,7 +227,7 @@ impl TrialRunner<'_> {
             // Logs only illustrate a finding, so use the lines that could be read, even if some are missing.
             let lines = log.lines.into_iter().filter_map(|line| Some((line.time?, line.text)));
             let text = |bytes: &[u8]| format!("{:.500}", String::from_utf8_lossy(bytes));
-            timeline.add(service.name(), lines.map(|(time, bytes)| (time, EntryKind::Log, text(&bytes))));
+            timeline.add_log(service.name(), lines.map(|(time, bytes)| (time, text(&bytes))).collect());
         }
         Ok(())
     }

@@ -98,6 +98,16 @@ impl Route {
 }
 
 impl Baseline {
+    /// Whether a service passes each request of the command on to one of several servers, as a reverse proxy does.
+    pub(crate) fn is_proxy(&self, service: &str) -> bool {
+        let routes = Vec::from_iter(self.routes.iter().filter(|route| route.service == service));
+        let own_links = |route: &Route| route.links.iter().filter(|[client, _]| client == service).count();
+        let servers = self.links.iter().filter(|[client, _]| client == service).map(|[_, server]| server);
+        // An application's servers are databases, which call nothing.
+        let applications = servers.filter(|server| self.links.iter().any(|[client, _]| client == *server));
+        !routes.is_empty() && routes.iter().all(|route| own_links(route) <= 1) && applications.count() > 1
+    }
+
     /// Learns from runs that have passed. The first one began at the checkpoint. The services must be known.
     pub(crate) fn learn(&mut self, runs: &[Run], used: &UsedLinks) {
         self.learn_links(used);

@@ -51,6 +51,12 @@ impl Exploration {
         }
     }
 
+    /// Removes the result of a trial that is to get a new one. The causes stay, because such a trial is the first of none.
+    pub(crate) fn take(&mut self, trial: &Trial) -> Option<TrialResult> {
+        let index = self.trials.iter().position(|result| result.trial == *trial)?;
+        Some(self.trials.remove(index))
+    }
+
     /// Whether an earlier trial has confirmed the same failure, so that this one needs no confirmation of its own.
     pub(crate) fn has_confirmed(&self, trial: &Trial, finding: &Finding) -> bool {
         self.findings().any(|(earlier, known)| is_same_failure((&earlier.trial, known), (trial, finding)))
@@ -67,6 +73,9 @@ fn is_same_failure((one, first): (&Trial, &Finding), (two, second): (&Trial, &Fi
     let has_same_subject = first.subject == second.subject;
     match first.kind {
         FindingKind::Crash | FindingKind::Idle | FindingKind::Stuck => has_same_subject,
+        FindingKind::NoAnswer if first.is_wait_of_proxy && second.is_wait_of_proxy => {
+            one.services[0] == two.services[0]
+        }
         // Each client needs a timeout of its own.
         FindingKind::NoAnswer | FindingKind::Exhaustion => one.fault_name() == two.fault_name(),
         FindingKind::Collateral | FindingKind::NoRecovery | FindingKind::Invariant => {

@@ -98,6 +98,9 @@ pub struct Finding {
     /// The number of its probable cause, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<usize>,
+    /// Whether a proxy has waited for its server without a limit. One setting of the proxy covers all its servers.
+    #[serde(skip)]
+    pub(crate) is_wait_of_proxy: bool,
 }
 
 impl FindingKind {
@@ -128,7 +131,15 @@ impl Finding {
         if !matches!(kind, FindingKind::Exhaustion | FindingKind::NoRecovery | FindingKind::Invariant) {
             id = format!("{id} {subject}");
         }
-        Self { id, kind, subject: subject.to_owned(), text, is_accepted: false, cause: None }
+        Self {
+            id,
+            kind,
+            subject: subject.to_owned(),
+            text,
+            is_accepted: false,
+            cause: None,
+            is_wait_of_proxy: false,
+        }
     }
 }
 
@@ -186,7 +197,8 @@ fn judge_request(
         let usual =
             route.map(|route| format!(" (usually {}ms)", route.usual.as_millis())).unwrap_or_default();
         let text = format!("{name} gave no answer in {}{usual}", duration::text(patience));
-        return Some(Finding::new(trial, FindingKind::NoAnswer, &name, text));
+        let is_wait_of_proxy = trial.effect == Effect::Hang && baseline.is_proxy(&trial.services[0]);
+        return Some(Finding { is_wait_of_proxy, ..Finding::new(trial, FindingKind::NoAnswer, &name, text) });
     }
     // A control run has no fault, so each of its requests counts.
     let is_exposed = fault_time.is_none_or(|time| time.contains(&exchange.began));

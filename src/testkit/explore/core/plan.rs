@@ -1,6 +1,7 @@
 //! Which faults are tried, and in which order.
 //!
-//! Each kind of fault has a list, the likeliest first. The lists are interleaved, so that a short budget gets some of each.
+//! Each kind of fault has a list, the likeliest first. The lists are interleaved, so that a short budget gets some of each. No link or
+//! service gets a second trial before each has had its first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ pub(crate) struct Plan {
     queue: Vec<(usize, Trial)>,
     /// The rank of the trial that was taken last.
     rank: usize,
+    /// The links and services that have had a trial.
+    tried_places: BTreeSet<Vec<String>>,
     /// The routes that were requested under each fault.
     covered: BTreeMap<String, BTreeSet<String>>,
     /// The faults that have a trial with load.
@@ -116,9 +119,19 @@ impl Plan {
         if self.queue.is_empty() {
             return None;
         }
-        let (rank, trial) = self.queue.remove(0);
+        let (rank, trial) = self.queue.remove(self.first_at_untried_place().unwrap_or(0));
         self.rank = rank;
+        self.tried_places.insert(trial.services.clone());
         Some(trial)
+    }
+
+    /// Whether some link or service still waits for its first trial.
+    pub(crate) fn has_untried_place(&self) -> bool {
+        self.first_at_untried_place().is_some()
+    }
+
+    fn first_at_untried_place(&self) -> Option<usize> {
+        self.trials().position(|trial| !self.tried_places.contains(&trial.services))
     }
 
     /// The trial with this name, also at a route or with load.
@@ -251,4 +264,9 @@ pub(crate) fn replays<'a>(
 /// The likely time of the remaining trials. One that begins within the budget runs to its end.
 pub(crate) fn time_left(mean: Duration, trials: usize, budget: Duration) -> Duration {
     mean.mul_f64(budget.div_duration_f64(mean).ceil().min(trials as f64))
+}
+
+/// The likely time for the confirmation of first attempts that have taken these times. Each needs a control run and a second attempt.
+pub(crate) fn confirmation_time(first_attempts: impl IntoIterator<Item = Duration>) -> Duration {
+    2 * first_attempts.into_iter().sum::<Duration>()
 }

@@ -16,7 +16,9 @@ use super::trial::Trial;
 const LEAD_TIME: Duration = Duration::from_secs(1);
 /// Entries that a log or a run keeps at each end of the fault, and of the times before and after it.
 const EDGE_ENTRIES: usize = 50;
-/// Failures that a folded timeline shows. A command that retries repeats them many times.
+/// How long after its first line a service still writes its start-up banner.
+const BANNER_TIME: Duration = Duration::from_secs(3);
+/// Different failures that a folded timeline shows.
 const SHOWN_FAILURES: usize = 4;
 /// Lines of logs that a folded timeline shows, from the first failure on.
 const SHOWN_LOG_LINES: usize = 5;
@@ -28,6 +30,8 @@ pub(crate) enum EntryKind {
     Request,
     Failure,
     Log,
+    /// A line of a log that the service also wrote when it started.
+    Banner,
 }
 
 /// A part of a timeline as the report shows it.
@@ -59,7 +63,7 @@ impl EntryKind {
             Self::Step => "step",
             Self::Request => "request",
             Self::Failure => "failure",
-            Self::Log => "log",
+            Self::Log | Self::Banner => "log",
         }
     }
 }
@@ -116,6 +120,19 @@ impl Timeline {
         self.add(name, requests.iter().map(describe));
     }
 
+    /// Adds the whole log of a service, in order.
+    pub(crate) fn add_log(&mut self, service: &str, lines: Vec<(Timestamp, String)>) {
+        let Some((first, _)) = lines.first() else { return };
+        let end_of_start = first.after(BANNER_TIME).min(self.fault_time.start);
+        let at_start = lines.iter().take_while(|(time, _)| *time < end_of_start);
+        let banner = BTreeSet::from_iter(at_start.map(|(_, text)| without_numbers(text)));
+        let event = |(time, text): (Timestamp, String)| {
+            let is_banner = banner.contains(&without_numbers(&text));
+            (time, if is_banner { EntryKind::Banner } else { EntryKind::Log }, text)
+        };
+        self.add(service, lines.into_iter().map(event));
+    }
+
     /// Adds the events of one source, each with its time, kind and text. They must be in order.
     pub(crate) fn add(
         &mut self,
@@ -146,22 +163,35 @@ impl Timeline {
     }
 }
 
-/// Folds what has succeeded. The steps stay, and so do the first failures with the lines of logs beside them. For a finding about
-/// a service, those are the last lines of that service under the fault.
+/// What lines have in common that differ only in times, durations and ids.
+fn without_numbers(text: &str) -> String {
+    text.replace(|letter: char| letter.is_ascii_digit(), "")
+}
+
+/// The first `count` of these entries that repeat no earlier one.
+fn distinct(entries: &[TimelineEntry], indices: impl Iterator<Item = usize>, count: usize) -> Vec<usize> {
+    let mut seen = BTreeSet::new();
+    let is_new =
+        |index: &usize| seen.insert((&entries[*index].source, without_numbers(&entries[*index].text)));
+    indices.filter(is_new).take(count).collect()
+}
+
+/// Folds what has succeeded, repetitions and banners. The steps stay, and so do the first failures with the lines of logs
+/// beside them. For a finding about a service, those are the last lines of that service under the fault.
 pub(super) fn fold<'a>(entries: &'a [TimelineEntry], finding: &Finding) -> Vec<TimelinePart<'a>> {
     let of_kind = |kind| (0..entries.len()).filter(move |index| entries[*index].kind == kind);
     let failures = Vec::from_iter(of_kind(EntryKind::Failure));
     let mut shown = BTreeSet::from_iter(of_kind(EntryKind::Step));
-    shown.extend(failures.iter().take(SHOWN_FAILURES));
+    shown.extend(distinct(entries, failures.iter().copied(), SHOWN_FAILURES));
     // The last one tells whether the project has recovered.
     shown.extend(failures.last());
     let heal = of_kind(EntryKind::Step).filter(|index| entries[*index].source == "fault").nth(1);
     let logs = of_kind(EntryKind::Log).filter(|index| heal.is_none_or(|heal| *index < heal));
     if matches!(finding.kind, FindingKind::Crash | FindingKind::Idle | FindingKind::Stuck) {
         let own = logs.filter(|index| entries[*index].source == finding.subject);
-        shown.extend(own.rev().take(SHOWN_LOG_LINES));
+        shown.extend(distinct(entries, own.rev(), SHOWN_LOG_LINES));
     } else if let Some(first) = failures.first() {
-        shown.extend(logs.filter(|index| index > first).take(SHOWN_LOG_LINES));
+        shown.extend(distinct(entries, logs.filter(|index| index > first), SHOWN_LOG_LINES));
     }
     let mut parts = Vec::new();
     for (index, entry) in entries.iter().enumerate() {

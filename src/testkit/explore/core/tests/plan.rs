@@ -156,3 +156,16 @@ fn a_command_that_cannot_be_repeated_begins_at_the_checkpoint_and_gets_no_replay
     let load = trial("hang web db with many GET web/notes");
     assert!(!load.needs_checkpoint(&baseline), "a load takes its requests from a run on the present data");
 }
+
+#[test]
+fn each_link_and_service_has_a_trial_before_any_has_a_second() {
+    let mut plan = plan();
+    let mut taken = Vec::new();
+    while plan.has_untried_place() {
+        let next = plan.take_next().expect("a trial");
+        plan.follow_up(&shop(), &next, &faulty(&["GET /notes 500"]), false);
+        taken.push(next.name());
+    }
+    assert_eq!(taken, ["hang web db", "reset worker db", "crash db", "crash web", "crash worker"]);
+    assert_eq!(plan.take_next().expect("a trial").name(), "hang web db at POST web/notes");
+}

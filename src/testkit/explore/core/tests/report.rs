@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use super::super::baseline::UsedLinks;
 use super::super::graph::{BOX_HEIGHT, lay_out};
-use super::super::judge::{Finding, FindingKind, Validity};
+use super::super::judge::{Finding, FindingKind, Validity, judge};
 use super::super::results::{Exploration, TrialResult, Verdict, accepted_ids};
 use super::super::run::Run;
 use super::super::timeline::{EntryKind, Timeline, TimelinePart, fold};
 use super::super::trial::{Effect, Trial};
-use super::{at, exploration, links, observed, result, run, shop, trial};
+use super::{at, exploration, faulty, links, observed, result, run, shop, trial};
 
 #[test]
 fn an_error_or_a_lack_of_valid_trials_keeps_an_exploration_from_passing() {
@@ -141,7 +142,19 @@ fn a_timeline_opens_at_the_first_failure_and_folds_the_rest() {
         took: Duration::from_secs(99),
         ..run(1, &requests)
     });
-    timeline.add("worker", (0..9).map(|line| (at(line), EntryKind::Log, format!("line {line}"))));
+    timeline.add(
+        "worker",
+        (0..9).map(|line| {
+            (
+                at(line),
+                EntryKind::Log,
+                format!(
+                    "line {}",
+                    ["a", "b", "c", "d", "e", "f", "g", "h", "i"][usize::try_from(line).unwrap()]
+                ),
+            )
+        }),
+    );
     let entries = timeline.into_entries();
     let shape = |kind, subject| {
         let parts = fold(&entries, &Finding::new(&trial("hang web db"), kind, subject, String::new()));
@@ -152,13 +165,10 @@ fn a_timeline_opens_at_the_first_failure_and_folds_the_rest() {
         };
         Vec::from_iter(parts.iter().map(describe)).join(" ")
     };
-    assert_eq!(
-        shape(FindingKind::Collateral, ""),
-        "step 69 failure failure failure failure 25 failure step step"
-    );
+    assert_eq!(shape(FindingKind::Collateral, ""), "step 69 failure 28 failure step step");
     assert!(
         shape(FindingKind::Crash, "worker")
-            .starts_with("step 9 line 4 1 line 5 1 line 6 1 line 7 1 line 8 51 failure")
+            .starts_with("step 9 line e 1 line f 1 line g 1 line h 1 line i 51 failure")
     );
 }
 
@@ -334,4 +344,40 @@ fn the_json_keeps_the_fields_and_the_names_of_its_first_release() {
     ] {
         assert_eq!(json["trials"][0].pointer(path), Some(&expected.into()), "{path}");
     }
+}
+
+#[test]
+fn the_waits_of_a_proxy_have_one_cause_and_those_of_an_application_have_one_each() {
+    let causes_of = |all_links: &str| {
+        let mut baseline = shop();
+        baseline.routes.clear();
+        let usual = run(0, &["GET /a 200 web>a", "GET /b 200 web>b"]);
+        baseline.services = ["web", "a", "b", "db"].map(String::from).into();
+        baseline.learn(&[usual], &UsedLinks { all: links(all_links), ..UsedLinks::default() });
+        let mut found = Exploration::default();
+        for server in ["a", "b"] {
+            let trial = Trial::new(Effect::Hang, &["web".into(), server.into()]);
+            let seen = observed(faulty(&[&format!("GET /{server} hangs")]));
+            let findings = judge(&baseline, &trial, &seen);
+            found.add(TrialResult { findings, ..TrialResult::new(trial, Vec::new()) });
+        }
+        Vec::from_iter(found.findings().filter_map(|(_, finding)| finding.cause))
+    };
+    assert_eq!(causes_of("web>a web>b a>db b>db"), [1, 1]);
+    assert_eq!(causes_of("web>a web>b"), [1, 2]);
+}
+
+#[test]
+fn the_banner_of_a_restart_does_not_hide_the_error_before_it() {
+    let mut timeline = timeline_of(Run { fault_time: Some(at(10)..at(20)), ..Run::default() });
+    let banner = |second| (0..6).map(move |line| (at(second), format!("{} pid {second}", "*".repeat(line))));
+    let errors = [(at(11), "connection lost".to_owned()), (at(11), "connection lost".to_owned())];
+    timeline.add_log("worker", Vec::from_iter(banner(0).chain(errors).chain(banner(12))));
+    let entries = timeline.into_entries();
+    let finding = Finding::new(&trial("hang web db"), FindingKind::Crash, "worker", String::new());
+    let shown = fold(&entries, &finding).into_iter().filter_map(|part| match part {
+        TimelinePart::Shown(entry) if entry.source == "worker" => Some(entry.text.as_str()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(shown), ["connection lost"]);
 }
