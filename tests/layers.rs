@@ -29,6 +29,7 @@ const PURE: &[&str] = &[
     "base/variables",
     "client/escape",
     "crypto/signature",
+    "crypto/tls_provider",
     "proto",
     "api",
     "messages",

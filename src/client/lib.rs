@@ -17,7 +17,6 @@ mod framework;
 pub mod http;
 mod http_agent;
 mod http_containers;
-mod http_scheduler;
 mod http_streams;
 #[cfg(feature = "commands")]
 pub mod local;

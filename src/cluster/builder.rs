@@ -76,7 +76,8 @@ impl Builder {
 
     /// Attributes of agent `number`, counted from 0, as `zone:east;rack:2`. Constraints can name them.
     ///
-    /// Each agent also has a host name for the constraint field `hostname`: `agent-0`, `agent-1` and so on. Its address is 127.0.0.1.
+    /// In a cluster with several agents, each also has a host name for the constraint field `hostname`: `agent-0`, `agent-1` and so
+    /// on. Frameworks see it in the attribute `mesita.hostname`. The address of all agents is 127.0.0.1.
     #[must_use]
     pub fn agent_attributes(mut self, number: usize, text: impl Into<String>) -> Self {
         self.attributes.push((number, text.into()));
@@ -178,7 +179,9 @@ impl Builder {
     }
 
     fn attributes_by_agent(&self) -> Result<AgentAttributes, ClusterError> {
-        let names = (0..self.agents).map(|number| (number, format!("{HOST_NAME}:agent-{number}")));
+        // Frameworks see the name as an attribute, and a single agent needs none.
+        let named = if self.agents > 1 { self.agents } else { 0 };
+        let names = (0..named).map(|number| (number, format!("{HOST_NAME}:agent-{number}")));
         let mut all = AgentAttributes::new();
         for (number, text) in names.chain(self.attributes.iter().cloned()) {
             if number >= self.agents {

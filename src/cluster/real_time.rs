@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-/// Polls a future so that its timers are those of `runtime`.
+/// Polls a future so that it uses the timers of `runtime`.
 pub(super) async fn with_timers_of<T>(runtime: &Handle, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     std::future::poll_fn(|context| {

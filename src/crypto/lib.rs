@@ -16,6 +16,8 @@ pub mod tls_client;
 pub mod tls_config;
 #[cfg(feature = "tls-config")]
 pub mod tls_provider;
+#[cfg(feature = "tls-config")]
+pub mod tls_tickets;
 
 pub use error::{CheckError, TlsError};
 

@@ -78,7 +78,8 @@ fn rewrite_uris(app: &mut Map<String, Value>) -> Result<(), ReadError> {
 
 /// Replaces `container.docker.network` and `ipAddress` by `networks`.
 fn rewrite_networks(app: &mut Map<String, Value>) -> Result<(), ReadError> {
-    let (mode, address) = (take_docker_members(app), app.take_member("ipAddress"));
+    let mode = take_docker_members(app);
+    let address = app.take_member("ipAddress");
     let network = match (mode.as_ref().map(|mode| mode.as_str().unwrap_or("(no text)")), address) {
         (None, None) => return Ok(()),
         (None | Some("USER"), address) => container_network(app, &address.unwrap_or_default()),

@@ -20,7 +20,7 @@ use super::options::ProjectOptions;
 use super::ownership::OwnedProject;
 use super::project::Project;
 use super::remote::RemoteProject;
-use super::start::TestCluster;
+use super::test_cluster::TestCluster;
 
 /// Has an [`ExploredCopy`] as JSON.
 pub(super) const EXPLORATION_VARIABLE: &str = "MESITA_EXPLORATION";

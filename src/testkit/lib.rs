@@ -46,6 +46,7 @@ mod report;
 mod service;
 mod sessions;
 mod start;
+mod test_cluster;
 mod unsaved;
 mod volume_archive;
 
@@ -60,4 +61,5 @@ pub use options::ProjectOptions;
 pub use project::{Checkpoint, Project};
 pub use record::remove_abandoned_projects;
 pub use service::Service;
-pub use start::{TestCluster, up};
+pub use start::up;
+pub use test_cluster::TestCluster;

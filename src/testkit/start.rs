@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::projects::{Apply, ProjectChange};
-use mesita_client::Reporter;
-use mesita_client::cluster::target::Target;
 use mesita_compose::reader::Loaded;
 use mesita_docker::containerizer::NO_SUBNET_LEFT;
 use mesita_docker::engine::{OwnContainer, is_podman};
@@ -28,23 +25,12 @@ use super::ownership::OwnedProject;
 use super::project::Project;
 use super::record::{self, ProjectRecord};
 use super::remote::{RemoteProject, check_clock};
+use super::test_cluster::TestCluster;
 
 /// Characters of the original name that the name of a test's project keeps. Names of containers must fit into a DNS label.
 const MAX_NAME_CHARACTERS: usize = 24;
 /// The longest pause before a project asks for its networks again, in milliseconds.
 const MAX_NETWORK_PAUSE_MS: u64 = 2_000;
-
-/// A cluster on this machine that runs containers for tests.
-#[derive(Clone)]
-pub struct TestCluster {
-    /// Its address.
-    pub target: Target,
-    /// Its data directory. If that is temporary and this process is killed, the next start of a project removes it.
-    pub data_dir: PathBuf,
-    /// Gets the progress of builds and the warnings. Its `error` gets the report when a panic drops a project, and what a
-    /// drop cannot remove.
-    pub reporter: Arc<dyn Reporter + Send>,
-}
 
 /// Starts an isolated copy of a compose project, and returns when each service is healthy or has completed. A service without
 /// a health check must have run for [`MIN_RUN_TIME`]. In the command of an exploration, this returns the explored copy instead.

@@ -31,7 +31,8 @@ const FILTERED: &str = "/ /ping /health /version /ui /ui/assets/{name} /api/v1 /
     /v2/tasks/delete /v2/deployments /v2/deployments/{id} /v2/queue /v2/info /v2/leader /v2/plugins /v2/plugins/{*path}
     /v2/eventSubscriptions /v2/volumes /v2/explain /v2/pods /secrets/v1/secret/default /mesita/v1/projects /mesita/v1/jobs
     /mesita/v1/cluster /mesita/v1/archives /mesita/v1/archives/{id} /mesita/v1/archives/images /mesita/v1/authority
-    /mesita/v1/archives/layers /mesita/v1/archives/processors /ui/codes /ui/sessions /api/v1/executor";
+    /mesita/v1/archives/layers /mesita/v1/archives/processors /ui/codes /ui/sessions /api/v1/executor
+    /mesita/v1/conditions /mesita/v1/events";
 
 /// Routes that must refuse the thing of another owner, each with such a thing in place of its part from the first `{`.
 const CHECKED: [(&str, &str); 17] = [

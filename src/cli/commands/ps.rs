@@ -216,7 +216,7 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
     Ok(arguments.report(list, false, target, paint).await)
 }
 
-/// Marks the instances that their nodes cannot observe, and warns of the conditions of nodes.
+/// Marks the instances that their nodes cannot observe, and warns about node conditions.
 async fn apply_conditions(
     list: &mut [(Service, Vec<Instance>)],
     target: &Target,

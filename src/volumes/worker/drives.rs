@@ -85,7 +85,7 @@ fn check_drive(
     // A drive at or above the present mount point is mounted.
     if let Some(drive) = drives.find(|drive| directory.starts_with(drive) && !present.starts_with(drive)) {
         return Err(TransferError::lasting(format!(
-            "{} belongs on the drive at {}, which is not mounted; mount it, or remove it from {FSTAB} and {} if it is gone for good",
+            "{} belongs on the drive at {}, which is not mounted; mount it, or remove it from {FSTAB} and {} if it is permanently gone",
             directory.display(),
             drive.display(),
             file.display()

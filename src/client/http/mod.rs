@@ -1,5 +1,7 @@
 //! HTTP clients for programs outside of the cluster, which implement the interfaces of [`mesita_api::interfaces`].
 
+mod scheduler;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +33,8 @@ use prost::Message as _;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
+pub use self::scheduler::HttpScheduler;
 use super::dialer::{Connector, Dialer};
-pub use super::http_scheduler::HttpScheduler;
 use super::token::bearer;
 pub use super::token::{FindToken, Token};
 

@@ -11,7 +11,7 @@ use mesita_api::v1::scheduler;
 use mesita_base::text::without_passwords;
 use tokio::sync::mpsc;
 
-use super::http::{EVENT_BUFFER, EventReader, HttpClient, content_of, read_events};
+use super::{EVENT_BUFFER, EventReader, HttpClient, content_of, read_events};
 
 const SCHEDULER_PATH: &str = "/api/v1/scheduler";
 /// During an election, masters may point at each other.
