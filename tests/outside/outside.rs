@@ -91,7 +91,16 @@ fn nothing_survives_the_kill_of_a_test() {
             output_of(&["docker", "ps", "--all", "--quiet", &filter]),
             output_of(&["docker", "network", "ls", "--quiet", &filter]),
             output_of(&["docker", "volume", "ls", "--quiet", &filter]),
-            fs::read_dir(&temporary).unwrap().map(|entry| format!("{:?}", entry.unwrap().path())).collect(),
+            // The empty lock files of port ranges belong to all tests of the machine.
+            output_of(&[
+                "find",
+                temporary.to_str().unwrap(),
+                "-mindepth",
+                "1",
+                "!",
+                "-name",
+                "mesita-ports-*.lock",
+            ]),
         ]
     };
     assert!(leftovers().iter().all(|found| !found.is_empty()), "{:?}", leftovers());
