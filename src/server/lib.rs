@@ -42,12 +42,12 @@ mod serve;
 #[cfg(test)]
 mod serve_tests;
 mod sessions;
-#[cfg(feature = "tls")]
 mod spare_descriptor;
 mod tags;
 #[cfg(test)]
 mod tests;
 mod tls_api;
+#[cfg(feature = "tls")]
 mod to_leader;
 mod unbuilt;
 mod write_turns;

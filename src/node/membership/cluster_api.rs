@@ -18,8 +18,8 @@ use mesita_base::clock::SystemClock;
 use mesita_base::id::{AgentId, NodeId};
 use mesita_base::time::{Clock, Timestamp};
 use mesita_consensus::core::{Progress, Status};
-#[cfg(feature = "tls")]
 use mesita_messages::node_conditions::ClusterConditions;
+#[cfg(feature = "tls")]
 use mesita_registry::core::AccessChange;
 use mesita_registry::core::{AgentEntry, Change, KNOWS_NODES, Standing, State};
 use mesita_registry::run::{Leadership, ProposeError, RecordError, Registry};
