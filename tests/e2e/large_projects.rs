@@ -216,10 +216,11 @@ fn default_reservations_still_count_against_quota() {
     assert!(run(&["down"]).status.success());
 }
 
-#[test]
+// Beside other tests, three unoptimized masters can take longer for this release than the client waits.
+#[test(alone)]
 fn a_large_release_and_a_large_secret_reach_all_masters() {
     let Some(shop) = ComposeFolder::new() else { return };
-    // An unoptimized master that shares its cores with other tests needs seconds to apply this release.
+    // An unoptimized master needs seconds to apply this release.
     let (_data, mut nodes) =
         three_with(&[("MESITA_RUN_ID", &own_run_id()), ("MESITA_MASTER_ELECTION_TIMEOUT", "15s")]);
     let leader = wait_leader(&nodes, &[0, 1, 2]);
