@@ -205,7 +205,7 @@ def test_the_recipe_for_postgresql_also_dumps_the_default_database(check):
     answers = RESTORE | {"SELECT count": RESTORE["LLEN"] * 2, "start": NEVER_LOADED}
     project = check("guides/backups#databases/1", Setting.ONE_NODE, answers)
     text = (project.folder / "compose.yaml").read_text()
-    assert re.findall(r"dump: pg_dump .* (\w+)\n", text) == ["postgres", "shop"]
+    assert re.findall(r"dump: .*pg_dump .* (\w+)\n", text) == ["postgres", "shop"]
 
 
 @pytest.mark.parametrize(
