@@ -310,6 +310,10 @@ impl Copier {
                         backoff.reset();
                     }
                 }
+                // A full disk must not keep the task from ending: removing its container is what frees the space.
+                Err(problem @ CopyError::Store { .. }) if is_last => {
+                    return tracing::warn!(%problem, %container, "the end of a container's output is lost");
+                }
                 Err(problem) => {
                     tracing::warn!(%problem, %container, "cannot copy a container's output; retrying");
                 }
