@@ -4,6 +4,9 @@
 //! logging disabled. They run in alternating rounds, and each result is the median of the rounds. Everything runs on
 //! loopback, so the client and the backend share CPUs with the proxy. Proxies that are not on the `PATH` are skipped.
 //!
+//! mesita and Traefik also have routes with basic auth and with compression. `MESITA_BENCH_BASELINE` names a binary without
+//! route rules, to measure what they cost a route that has none.
+//!
 //! Run it with `scripts/bench.sh`. `MESITA_BENCH_SECONDS` sets the length of a round. This is not a test.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
@@ -56,6 +59,19 @@ const LOADS: [Load; 5] = [
     ("HTTP/2", "/h2c", SLOW_CLIENTS),
 ];
 
+/// The user `ana`, with the cheapest bcrypt hash, which favors a proxy that computes it for each request.
+const USERS: &str = "ana:$2y$04$G.ihymBG7.2EA4OFQfDclubD.tCZOgJFMDgC7E0CZ8PFXiCeUZZIq";
+/// The paths of the routes with rules, and the header that their clients send. The first login is `ana:secret`.
+const HEADERS: [(&str, (&str, &str)); 4] = [
+    ("/auth", ("authorization", "Basic YW5hOnNlY3JldA==")),
+    (WRONG_PASSWORD, ("authorization", "Basic YW5hOndyb25n")),
+    ("/page/gzip", ("accept-encoding", "gzip")),
+    ("/page/zstd", ("accept-encoding", "zstd")),
+];
+const WRONG_PASSWORD: &str = "/auth/wrong";
+/// The response that is compressed: English text, which is similar to a web page.
+const PAGE: &str = include_str!("../LICENSE");
+
 /// A running proxy.
 struct Proxy {
     name: &'static str,
@@ -103,16 +119,19 @@ impl Sender {
     }
 
     async fn send(&mut self, path: &str) -> Response<Incoming> {
+        let mut request = Request::builder();
+        if let Some((_, (name, value))) = HEADERS.iter().find(|(own, _)| *own == path) {
+            request = request.header(*name, *value);
+        }
         let response = match self {
             Self::Http1(sender) => {
-                let request = Request::get(path).header("host", HOST).body(String::new()).unwrap();
+                let request = request.uri(path).header("host", HOST).body(String::new()).unwrap();
                 sender.ready().await.unwrap();
                 sender.send_request(request).await
             }
             Self::Http2(sender) => {
-                sender
-                    .send_request(Request::get(format!("https://{HOST}{path}")).body(String::new()).unwrap())
-                    .await
+                let request = request.uri(format!("https://{HOST}{path}")).body(String::new()).unwrap();
+                sender.send_request(request).await
             }
         };
         response.unwrap()
@@ -121,7 +140,9 @@ impl Sender {
     /// Whether a request gets the whole answer of the server.
     async fn get(&mut self, path: &str) -> bool {
         let response = self.send(path).await;
-        response.status() == 200 && response.collect().await.unwrap().to_bytes().len() == BODY_BYTES
+        let is_ok = response.status() == 200;
+        let length = response.collect().await.unwrap().to_bytes().len();
+        is_ok && if path.starts_with("/page") { length < PAGE.len() / 2 } else { length == BODY_BYTES }
     }
 }
 
@@ -176,10 +197,14 @@ async fn serve(is_http2: bool) -> u16 {
     let port = listener.local_addr().unwrap().port();
     let answer = |request: Request<Incoming>| async move {
         let piece = || Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; 16 * BODY_BYTES])));
-        Ok::<_, Infallible>(Response::new(match request.uri().path().ends_with("/endless") {
-            true => Either::Left(StreamBody::new(futures_util::stream::repeat_with(piece))),
-            false => Either::Right("x".repeat(BODY_BYTES)),
-        }))
+        let (path, response) = (request.uri().path(), Response::builder());
+        if path.ends_with("/endless") {
+            response.body(Either::Left(StreamBody::new(futures_util::stream::repeat_with(piece))))
+        } else if path.starts_with("/page") {
+            response.header("content-type", "text/html").body(Either::Right(PAGE.to_owned()))
+        } else {
+            response.body(Either::Right("x".repeat(BODY_BYTES)))
+        }
     };
     tokio::spawn(async move {
         loop {
@@ -213,9 +238,9 @@ fn command(program: &str, folder: &Path) -> Command {
 }
 
 /// Starts `mesita dev` with an app whose port is that of the server.
-fn mesita(folder: &Path, port: u16, [server, h2c]: [u16; 2]) -> Proxy {
+fn mesita(name: &'static str, binary: &str, folder: &Path, port: u16, [server, h2c]: [u16; 2]) -> Proxy {
     let program = || {
-        let mut command = command(support::program(), folder);
+        let mut command = command(binary, folder);
         command.env("MESITA_CONFIG_DIR", folder).env("MESITA_LOG", "error");
         command
     };
@@ -227,15 +252,30 @@ fn mesita(folder: &Path, port: u16, [server, h2c]: [u16; 2]) -> Proxy {
         ["MASTER", "AGENT", "MARATHON", "DNS", "INGRESS_HTTP"]
             .map(|name| (format!("MESITA_{name}_ADDR"), "127.0.0.1:0")),
     );
-    let mut proxy = Proxy { name: "mesita", port, process: dev.spawn().unwrap() };
+    let mut proxy = Proxy { name, port, process: dev.spawn().unwrap() };
     let mut lines = BufReader::new(proxy.process.stdout.take().unwrap()).lines();
     let ready: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
     std::thread::spawn(move || lines.count());
-    let labels = json!({
+    let mut labels = json!({
         "HAPROXY_0_VHOST": HOST, "HAPROXY_0_BACKEND_PORT": server.to_string(),
         "HAPROXY_1_VHOST": HOST, "HAPROXY_1_BACKEND_PORT": h2c.to_string(),
         "HAPROXY_1_PATH": "/h2c", "HAPROXY_1_BACKEND_PROTOCOL": "h2c",
     });
+    let rules = [
+        ("/auth", json!({ "basic_auth": { "users": USERS } })),
+        ("/page", json!({ "compress": ["zstd", "gzip"] })),
+    ];
+    for ((path, rules), index) in rules.into_iter().zip(2..) {
+        let values = [
+            ("VHOST", HOST.to_owned()),
+            ("BACKEND_PORT", server.to_string()),
+            ("PATH", path.to_owned()),
+            ("RULES", rules.to_string()),
+        ];
+        for (label, value) in values {
+            labels[format!("HAPROXY_{index}_{label}")] = json!(value);
+        }
+    }
     let app = json!({ "id": "/web", "cmd": "exec sleep 100000", "cpus": 0.1, "mem": 16, "labels": labels });
     std::fs::write(folder.join("web.json"), app.to_string()).unwrap();
     for arguments in [&["secret", "set", "ingress/certificates/shop"][..], &["deploy", "web.json"]] {
@@ -277,23 +317,10 @@ fn others(folder: &Path, ports: &[u16], servers: [u16; 2]) -> Vec<Proxy> {
         "entryPoints": { "shop": { "address": address(1) } },
         "providers": { "file": { "filename": "routes.yaml" } },
     });
-    let routes = json!({
-        "tls": { "certificates": [{ "certFile": pem, "keyFile": pem }] },
-        "http": {
-            "routers": {
-                "shop": { "rule": format!("Host(`{HOST}`)"), "service": "shop", "tls": {} },
-                "h2c": { "rule": format!("Host(`{HOST}`) && PathPrefix(`/h2c`)"), "service": "h2c", "tls": {} },
-            },
-            "services": {
-                "shop": { "loadBalancer": { "servers": [{ "url": format!("http://{server}") }] } },
-                "h2c": { "loadBalancer": { "servers": [{ "url": format!("h2c://{h2c}") }] } },
-            },
-        },
-    });
     let files = [
         ("caddy.conf", caddy.to_string()),
         ("traefik.yaml", traefik.to_string()),
-        ("routes.yaml", routes.to_string()),
+        ("routes.yaml", traefik_routes(&pem, &server, &h2c).to_string()),
         ("nginx.conf", nginx_config(folder, &address(2), &server, &h2c)),
     ];
     files.iter().for_each(|(name, text)| std::fs::write(folder.join(name), text).unwrap());
@@ -309,6 +336,32 @@ fn others(folder: &Path, ports: &[u16], servers: [u16; 2]) -> Vec<Proxy> {
         on_path(name).then(|| Proxy { name, port: *port, process: spawn() })
     };
     commands.into_iter().zip(ports).filter_map(start).collect()
+}
+
+fn traefik_routes(pem: &Path, server: &str, h2c: &str) -> Value {
+    let router = |path: &str, service: &str, middlewares: &[&str]| {
+        let rule = format!("Host(`{HOST}`) && PathPrefix(`{path}`)");
+        json!({ "rule": rule, "service": service, "middlewares": middlewares, "tls": {} })
+    };
+    json!({
+        "tls": { "certificates": [{ "certFile": pem, "keyFile": pem }] },
+        "http": {
+            "routers": {
+                "shop": { "rule": format!("Host(`{HOST}`)"), "service": "shop", "tls": {} },
+                "h2c": router("/h2c", "h2c", &[]),
+                "auth": router("/auth", "shop", &["auth"]),
+                "page": router("/page", "shop", &["compress"]),
+            },
+            "middlewares": {
+                "auth": { "basicAuth": { "users": [USERS] } },
+                "compress": { "compress": { "encodings": ["zstd", "gzip"] } },
+            },
+            "services": {
+                "shop": { "loadBalancer": { "servers": [{ "url": format!("http://{server}") }] } },
+                "h2c": { "loadBalancer": { "servers": [{ "url": format!("h2c://{h2c}") }] } },
+            },
+        },
+    })
 }
 
 /// The file with the stderr of a proxy. mesita writes to that of the benchmark.
@@ -386,6 +439,65 @@ fn print((protocol, path, slow): Load, proxies: &[Proxy], figures: &[[f64; 2]]) 
     }
 }
 
+/// Starts clients that send wrong passwords until the result is dropped.
+async fn flood(proxy: &Proxy, certificate: &CertificateDer<'static>) -> JoinSet<()> {
+    let mut clients = JoinSet::new();
+    for _ in 0..CLIENTS {
+        let mut sender = Sender::connect(proxy.port, certificate, false).await.unwrap();
+        clients.spawn(async move { while !sender.get(WRONG_PASSWORD).await {} });
+    }
+    clients
+}
+
+/// Prints one row with the median throughput of two measurements, which alternate. The second one is the floor.
+async fn compare(work: &str, floor: &str, target: &str, rounds: usize, measure: impl AsyncFn(bool) -> f64) {
+    let mut rates = [Vec::new(), Vec::new()];
+    for _ in 0..rounds {
+        rates[0].push(measure(true).await);
+        rates[1].push(measure(false).await);
+    }
+    let [ours, theirs] = rates.map(|mut rates| {
+        rates.sort_by(f64::total_cmp);
+        rates[rounds / 2]
+    });
+    row(
+        work,
+        &format!("{floor}: {theirs:.0}/s"),
+        &format!("{ours:.0}/s"),
+        &format!("{:.2}×", ours / theirs),
+        target,
+    );
+}
+
+async fn measure_rules(proxies: &[Proxy], certificate: &CertificateDer<'static>, length: Duration) {
+    let rate = async |proxy: &Proxy, path| measure(proxy, certificate, ("HTTP/2", path, 0), length).await[0];
+    let ours = &proxies[0];
+    for (work, path, name, target, rounds) in [
+        ("basic auth", "/auth", "traefik", "≥ 1×", ROUNDS),
+        ("gzip of 11 KB", "/page/gzip", "traefik", "≥ 1×", ROUNDS),
+        ("zstd of 11 KB", "/page/zstd", "traefik", "≥ 1×", ROUNDS),
+        // A difference of 3 % needs more rounds.
+        ("a route without rules", "/http1", "baseline", "≥ 0.97×", 5 * ROUNDS),
+    ] {
+        match proxies.iter().find(|proxy| proxy.name == name) {
+            Some(other) => {
+                compare(work, name, target, rounds, async |is_ours| {
+                    rate(if is_ours { ours } else { other }, path).await
+                })
+                .await
+            }
+            None if name == "baseline" => {}
+            None => support::skip(work, "traefik is not on PATH"),
+        }
+    }
+    let with_flood = async |is_flooded| {
+        let _flood = if is_flooded { Some(flood(ours, certificate).await) } else { None };
+        rate(ours, "/http1").await
+    };
+    compare("another route, during a flood of wrong passwords", "no flood", "≥ 0.9×", 3 * ROUNDS, with_flood)
+        .await;
+}
+
 fn main() -> std::process::ExitCode {
     measure_all();
     support::exit_code()
@@ -398,13 +510,22 @@ fn measure_all() {
     std::fs::write(folder.path().join("shop.pem"), own.cert.pem() + &own.signing_key.serialize_pem())
         .unwrap();
     runtime().block_on(async {
-        let (server, ports) = ([serve(false).await, serve(true).await], free_ports(4));
-        let mut proxies = vec![mesita(folder.path(), ports[3], server)];
+        let (server, ports) = ([serve(false).await, serve(true).await], free_ports(5));
+        let mut proxies = vec![mesita("mesita", support::program(), folder.path(), ports[3], server)];
         proxies.extend(others(folder.path(), &ports, server));
+        let others_end = proxies.len();
+        if let Ok(binary) = std::env::var("MESITA_BENCH_BASELINE") {
+            let own_folder = folder.path().join("baseline");
+            std::fs::create_dir(&own_folder).unwrap();
+            std::fs::copy(folder.path().join("shop.pem"), own_folder.join("shop.pem")).unwrap();
+            proxies.push(mesita("baseline", &binary, &own_folder, ports[4], server));
+        }
         for proxy in &mut proxies {
             wait_until_ready(proxy, folder.path(), own.cert.der()).await;
         }
         header();
+        measure_rules(&proxies, own.cert.der(), Duration::from_secs_f64(seconds)).await;
+        proxies.truncate(others_end);
         for load in LOADS {
             let mut rounds = vec![Vec::new(); proxies.len()];
             for _ in 0..ROUNDS {

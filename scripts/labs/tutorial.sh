@@ -183,7 +183,7 @@ follow_one_server() {
     on one mesita ps /shop/web --json | jq -e '[.instances[].node] | sort == ["one", "three", "two"]'
     on one mesita restart /shop/db
     wait_until "the order after a restart" on laptop sh -c 'curl --fail https://shop.example.com | grep a-table'
-    passed="deploys from a laptop and from CI, a rollback, a staging copy, and the same data on three machines"
+    passed="deploys from a laptop and from CI, a rollback, a protected staging copy, and the same data on three machines"
 }
 
 for host in "${hosts[@]}"; do add_host "$host"; done

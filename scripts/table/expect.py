@@ -24,12 +24,19 @@ def expect_in(subject: str, text: str, part: str) -> None:
         raise CheckFailed(f"{subject}: expected {part!r} in {text!r}")
 
 
-def expect_warnings(output: str, beginnings: Sequence[str]) -> None:
+def is_about_missing_registry(line: str) -> bool:
+    """The lab has no route to a registry, and the containerd store cannot tell a built image from a pulled one."""
+    return line.startswith("warning: the release uses the local image ") and "network is unreachable" in line
+
+
+def expect_warnings(output: str, beginnings: Sequence[str], *, has_containerd_store: bool = False) -> None:
     """The output has a warning with each of these beginnings, and no other."""
     expected = tuple(f"warning: {beginning}" for beginning in beginnings)
     for warning in expected:
         expect_in("the warnings", output, warning)
     for line in output.splitlines():
+        if has_containerd_store and is_about_missing_registry(line):
+            continue
         if line.startswith("warning:") and not line.startswith(expected):
             raise CheckFailed(f"mesita has printed a {line}")
 

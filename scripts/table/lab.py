@@ -35,6 +35,7 @@ def host_variables(store: Store, logs: Path) -> dict[str, str]:
 class Lab:
     def __init__(self, program: Path, store: Store, hosts: Sequence[str], log: Path) -> None:
         require_hosts(store)
+        self.has_containerd_store = store is Store.CONTAINERD
         self.log = log
         """The file that gets the commands and their output."""
         self._variables = host_variables(store, log.with_suffix(".hosts"))

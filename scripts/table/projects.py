@@ -81,7 +81,7 @@ class Project(ABC):
 
     def start(self, warnings: Sequence[str] = ()) -> None:
         """Returns when the services are healthy. mesita must print these warnings, and no other."""
-        expect_warnings(self._start(), warnings)
+        expect_warnings(self._start(), warnings, has_containerd_store=self.lab.has_containerd_store)
 
     @abstractmethod
     def _start(self) -> str:

@@ -34,7 +34,10 @@ impl Fatal {
     /// The error of a node that was removed from its cluster.
     #[must_use]
     pub fn removed(what: impl Into<String>) -> Self {
-        let remedy = "Remove its data directory and rejoin with a new token".to_owned();
+        let remedy =
+            "Move its data directory aside, because it may contain persistent volumes and backups, and \
+                      rejoin with a new token"
+                .to_owned();
         Self { what: what.into(), remedy, is_removal: true, part: None }
     }
 }

@@ -26,6 +26,7 @@ use crate::commands::logs::Logs;
 use crate::commands::man::Man;
 use crate::commands::node::NodeArgs;
 use crate::commands::plan::Plan;
+use crate::commands::previews::PreviewCommand;
 use crate::commands::ps::Ps;
 use crate::commands::quota::QuotaCommand;
 use crate::commands::reap::Reap;
@@ -101,6 +102,9 @@ pub(crate) enum Command {
     /// Services added since that release are removed. Volumes and secrets are not rolled back. The rollback is a new
     /// release, which the cluster completes even if this command is interrupted.
     Rollback(Rollback),
+    /// Manage previews: protected, temporary copies of a project for branches and pull requests.
+    #[command(subcommand)]
+    Preview(PreviewCommand),
     /// List, run and inspect scheduled jobs: services with `x-mesita.schedule`, and apps with the label `mesita/schedule`.
     #[command(subcommand)]
     Job(JobCommand),

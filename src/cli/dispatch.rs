@@ -15,9 +15,9 @@ use crate::args::{Cli, Command};
 use crate::commands::fault::FaultCommand::{Explore, Running};
 use crate::commands::{
     alert, checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down,
-    events, exec, explain, explore, export, fault, image, import, job, logs, man, node, plan, projects, ps,
-    quota, reap, rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up, version,
-    volume, wait, with,
+    events, exec, explain, explore, export, fault, image, import, job, logs, man, node, plan, previews,
+    projects, ps, quota, reap, rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up,
+    version, volume, wait, with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -129,6 +129,7 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
         Command::Plan(arguments) => show(Box::pin(plan::plan(&arguments, global)).await?.report()),
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global)).await,
+        Command::Preview(command) => show(Box::pin(previews::preview(command, global)).await?),
         Command::Releases(flags) => show(releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {
             Box::pin(rollback::rollback(arguments, &target().await?, printer)).await

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Troubleshoot", &["explain events top stats ui doctor debug"]),
     ("Manage images", &["build pull push images image"]),
     ("Test", &["with fault checkpoint reap"]),
-    ("Deploy", &["plan deploy releases rollback job secret", "import export"]),
+    ("Deploy", &["plan deploy releases rollback job secret", "preview import export"]),
     ("Manage data", &["volume"]),
     ("Manage clusters", &["node cluster context alert quota rebalance"]),
     ("Set up mesita", &["config completion version"]),

@@ -43,7 +43,7 @@ const COMMON_SLIPS: &[Slip] = &[
     ),
     (
         "mesita",
-        &["diff", "preview", "dry-run"],
+        &["diff", "dry-run"],
         &["`mesita plan` shows what a deployment would change, without changing anything"],
     ),
     (

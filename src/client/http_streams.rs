@@ -33,13 +33,11 @@ impl HttpClient {
         path: &str,
         records: SessionStream,
     ) -> Result<Response<Incoming>, ApiError> {
-        let mut request = Request::post(format!("{}{path}", self.base))
+        let request = self
+            .identified(Request::post(format!("{}{path}", self.base)))
             .header("Content-Type", RECORDIO)
             .header("Message-Content-Type", "application/json")
             .header("Accept", "application/json");
-        if let Some(authorization) = self.token.authorization.get() {
-            request = request.header("Authorization", authorization);
-        }
         let request = request.body(StreamBody::new(records.map_ok(Frame::data)));
         let request = request.map_err(|error| ApiError::Invalid(error.to_string()))?;
         let client = Client::builder(TokioExecutor::new()).build(self.connector.clone());

@@ -30,6 +30,7 @@ mod policies;
 mod ports;
 mod replacement;
 pub mod roles;
+pub mod route_rules;
 pub mod routes;
 mod secrets;
 mod service_ports;

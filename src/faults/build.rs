@@ -8,6 +8,7 @@ use std::process::Command;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=relay/program.rs");
+    println!("cargo::rerun-if-changed=relay/program_attributes.rs");
     println!("cargo::rerun-if-changed=relay/protocol.rs");
     let program = PathBuf::from(env::var("OUT_DIR")?).join("relay");
     std::fs::write(&program, [])?;

@@ -22,5 +22,5 @@ pub use link_checks::LinkFaults;
 #[cfg(feature = "docker")]
 pub use links::LinkFaultsConfig;
 #[cfg(feature = "docker")]
-pub use relay::AddressRelays;
+pub use relay::{AddressRelays, AttributeError, VolumeAttributes};
 pub use virtual_network::{Endpoint, VirtualNetwork};

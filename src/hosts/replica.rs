@@ -273,7 +273,7 @@ impl Replica {
         // Descendants may have left the process group. They can only be found while their parents are alive.
         let descendants = processes::descendants(pid);
         processes::signal_group(pid, signal);
-        descendants.into_iter().for_each(|pid| processes::signal(pid, signal));
+        descendants.into_iter().chain([pid]).for_each(|pid| processes::signal(pid, signal));
     }
 }
 

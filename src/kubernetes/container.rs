@@ -12,7 +12,7 @@ use mesita_messages::release_image::ReleaseImage;
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, literal, push};
-use crate::network::port_number;
+use crate::ports::port_number;
 use crate::syntax::numeric_id;
 use crate::{network, volumes, workload};
 

@@ -1,7 +1,8 @@
 //! Converts apps and pods to Kubernetes manifests. The services of a compose project are apps too.
 //!
 //! [`convert`] names each service, and `workload::add` then collects its objects in a `Draft`: `container` adds the
-//! containers, `volumes` their mounts, `network` the Services and Ingresses, and `scheduling` the placement and startup
+//! containers, `volumes` their mounts, `network` the Services, `ingress` the routes, and `scheduling`
+//! the placement and startup
 //! order. Each module adds a note for anything that Kubernetes cannot express. [`Export::to_yaml`] writes the result.
 //!
 //! This crate does not read files or query a cluster. The caller provides that data in the [`Input`].
@@ -9,7 +10,9 @@
 mod container;
 mod draft;
 mod index;
+mod ingress;
 mod network;
+mod ports;
 mod replicas;
 mod scheduling;
 mod syntax;
@@ -46,6 +49,8 @@ pub struct Input {
     pub paths: BTreeMap<String, ProjectPath>,
     /// The values of secrets, by their names in the store. Secrets without a value get no object.
     pub secrets: BTreeMap<String, Vec<u8>>,
+    /// Whether routes become plain Ingresses without their rules, which makes protected routes public.
+    pub drops_route_rules: bool,
 }
 
 /// What a project has at a path that a service mounts.

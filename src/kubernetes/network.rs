@@ -1,4 +1,4 @@
-//! Converts a service's networking: its ports, a Service for each of its names, and its Ingress.
+//! Converts a service's networking: its ports, and a Service for each of its names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,28 +6,18 @@ use std::ops::Range;
 
 use mesita_api::discovery::{VIP_PREFIX, Vip};
 use mesita_api::docker::{NetworkEndpoint, Parameter};
-use mesita_api::ingress::labels::{self, BackendPort};
 use mesita_api::service_names::network_names;
 use mesita_definitions::{AppSpec, HostPort, NetworkMode};
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, label, push};
-use crate::syntax::{dns_name, is_ingress_host};
+use crate::ports::port_number;
+use crate::syntax::dns_name;
 
-/// The first of the numbers for ports that the cluster used to choose. In a pod's own network, all are free.
-const FIRST_CHOSEN_PORT: u32 = 31_000;
 /// The most domains that the API server takes in `dnsConfig`.
 const MAX_SEARCH_DOMAINS: usize = 32;
 /// Their greatest total length, with a space between them.
 const MAX_SEARCH_BYTES: usize = 2_048;
-
-/// The number on which the program listens for the port at this position.
-pub(crate) fn port_number(spec: &AppSpec, index: usize) -> u32 {
-    match spec.ports.get(index).map(|port| (port.container, port.host)) {
-        Some((Some(number @ 1..), _) | (_, HostPort::Fixed(number))) => number,
-        _ => FIRST_CHOSEN_PORT + u32::try_from(index).unwrap_or(0),
-    }
-}
 
 /// Marathon's variables for ports. They name the ports of the pod, because that is where `$HOST` is reached.
 pub(crate) fn port_variables(spec: &AppSpec) -> BTreeMap<String, String> {
@@ -198,7 +188,7 @@ pub(crate) fn add(draft: &mut Draft<'_>) {
         draft.omit("named networks; the service uses the shared pod network");
     }
     let mut ports = Value::Null;
-    let routed = add_ingress(draft).into_iter().map(|number| (number, "TCP".to_owned()));
+    let routed = crate::ingress::add(draft).into_iter().map(|number| (number, "TCP".to_owned()));
     for (number, protocol) in listening(draft, 0..spec.ports.len()).into_iter().chain(routed) {
         add_port(&mut ports, number, number, &protocol);
     }
@@ -262,49 +252,4 @@ fn add_published(draft: &mut Draft<'_>) {
         let name = draft.output.name("service", &wanted, &wanted);
         draft.add_service(&name, &json!({ "type": kind, "selector": draft.selector(), "ports": ports }));
     }
-}
-
-/// Adds the Ingress, and returns the ports to which it leads.
-fn add_ingress(draft: &mut Draft<'_>) -> Vec<u32> {
-    let spec = draft.spec;
-    let name = spec.replica.as_ref().map_or_else(|| draft.name.clone(), |replica| label(&replica.service));
-    let (mut rules, mut ports) = (Value::Null, Vec::new());
-    for backend in
-        labels::read(spec.definition.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
-    {
-        let backend = match backend {
-            Ok(backend) => backend,
-            Err(error) => {
-                draft.omit(format!("the route in {}: {}", error.label, error.problem));
-                continue;
-            }
-        };
-        if backend.is_http2 || backend.proxy_protocol.is_some() || backend.redirects.is_some() {
-            draft.omit(
-                "h2c, the PROXY protocol and redirects, which each ingress controller configures differently",
-            );
-        }
-        let number = match backend.port {
-            BackendPort::Index(index) => port_number(spec, index),
-            BackendPort::Number(number) => number.into(),
-        };
-        ports.push(number);
-        let target = json!({ "service": { "name": name, "port": { "number": number } } });
-        let path = |path: &String| json!({ "path": if path.is_empty() { "/" } else { path }, "pathType": "Prefix", "backend": target });
-        for host in &backend.hosts {
-            if !is_ingress_host(host) {
-                draft.omit(format!("the route for {host}, which is not a valid Ingress host"));
-            } else {
-                push(
-                    &mut rules,
-                    json!({ "host": host, "http": { "paths": backend.paths.iter().map(path).collect::<Value>() } }),
-                );
-            }
-        }
-    }
-    if !rules.is_null() {
-        draft.omit("TLS certificates; add `tls` to the Ingress");
-        draft.add("networking.k8s.io/v1", "Ingress", &name, json!({ "spec": { "rules": rules } }));
-    }
-    ports
 }

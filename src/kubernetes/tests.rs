@@ -388,3 +388,49 @@ fn replicas_keep_their_names_and_never_restart_or_take_writes_together() {
         assert!(export.notes.iter().any(|note| note.contains(words)), "{:?}", export.notes);
     }
 }
+
+fn with_route_rules(rules: &str) -> Input {
+    let mut web = service("web", &[]);
+    for (index, path) in ["/", "/admin"].into_iter().enumerate() {
+        for (label, value) in [("VHOST", "shop.example"), ("BACKEND_PORT", "80"), ("PATH", path)] {
+            web["labels"][format!("HAPROXY_{index}_{label}")] = json!(value);
+        }
+    }
+    web["labels"]["HAPROXY_1_RULES"] = json!(rules);
+    web["secrets"] = json!({ "users": { "source": "shop/users" } });
+    input(&json!([web]))
+}
+
+fn has_kind(export: &Export, kind: &str) -> bool {
+    export.objects.iter().any(|object| object["kind"] == kind)
+}
+
+#[test]
+fn route_rules_become_middlewares_that_only_traefik_serves() {
+    let rules = r#"{"basic_auth":{"secret":"users"},"ip_allow_list":["10.0.0.0/8"],"strip_prefix":true,"timeout_ms":5}"#;
+    let export = convert(&with_route_rules(rules));
+    assert!(!has_kind(&export, "Ingress"), "another controller would serve /admin through /");
+    let routes = &find(&export, "IngressRoute", "web")["spec"]["routes"];
+    assert_eq!(routes[1]["match"], "Host(`shop.example`) && (Path(`/admin`) || PathPrefix(`/admin/`))");
+    assert!(
+        routes[1]["priority"].as_u64() > routes[0]["priority"].as_u64() && routes[0]["middlewares"].is_null()
+    );
+    let names = routes[1]["middlewares"].as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap());
+    let specs = Vec::from_iter(names.map(|name| find(&export, "Middleware", name)["spec"].clone()));
+    let expected = json!([
+        { "ipAllowList": { "sourceRange": ["10.0.0.0/8"] } },
+        { "basicAuth": { "secret": "shop-users" } },
+        { "stripPrefix": { "prefixes": ["/admin"] } },
+    ]);
+    assert_eq!(json!(specs), expected);
+    assert!(export.notes.iter().any(|note| note.contains("timeout")), "{:?}", export.notes);
+}
+
+#[test]
+fn a_protected_route_is_exported_as_an_open_one_only_on_request() {
+    for rules in [r#"{"ip_allow_list":["10.0.0.1"]}"#, "invalid"] {
+        assert!(!has_kind(&convert(&with_route_rules(rules)), "Ingress"), "{rules}");
+        assert!(has_kind(&convert(&Input { drops_route_rules: true, ..with_route_rules(rules) }), "Ingress"));
+    }
+    assert!(!has_kind(&convert(&with_route_rules("invalid")), "IngressRoute"));
+}

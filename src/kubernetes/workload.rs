@@ -8,6 +8,7 @@ use mesita_api::kept_container::{HOOKS, KEPT_CONTAINER};
 use mesita_api::marathon::UpgradeStrategy;
 use mesita_api::replicas::{REPLICA, TEMPLATES};
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART, SERVICE};
+use mesita_definitions::routes::is_rules_label;
 use mesita_definitions::{AppSpec, KillSelection, RestartPolicy};
 use mesita_messages::release_image::RELEASE_IMAGE;
 use serde_json::{Value, json};
@@ -231,7 +232,8 @@ pub(crate) fn annotate(draft: &mut Draft<'_>, key: &str, value: &str) {
 /// Adds the labels and the grace period, and notes the settings of the scheduler that have no counterpart.
 fn add_settings(draft: &mut Draft<'_>) {
     let (spec, app) = (draft.spec, &draft.spec.definition);
-    for (key, value) in app.labels.iter().filter(|(key, _)| !CONVERTED_LABELS.contains(&key.as_str())) {
+    let is_converted = |key: &str| CONVERTED_LABELS.contains(&key) || is_rules_label(key);
+    for (key, value) in app.labels.iter().filter(|(key, _)| !is_converted(key)) {
         annotate(draft, key, value);
     }
     if let Some(seconds) = app

@@ -25,6 +25,7 @@ pub mod node_conditions;
 pub mod operations;
 pub mod output_files;
 pub mod pods;
+pub mod previews;
 pub mod queue;
 pub mod registry_logins;
 pub mod release_image;

@@ -1,5 +1,5 @@
-//! Runs alerting, cluster backups and the ingress controller while a master is the leader. The ingress controller
-//! publishes routes and certificates in the service directory.
+//! Runs alerting, cluster backups, the removal of previews and the ingress controller while a master is the leader.
+//! The ingress controller publishes routes and certificates in the service directory.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use mesita_api::secrets::SecretValue;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_ingress::{Cluster, Controller};
+use mesita_marathon::run::Previews;
 use mesita_messages::ServiceStatusApi;
 use mesita_messages::event_log::{Event, EventKind};
 use mesita_messages::node_conditions::NodeCondition;
@@ -40,13 +41,13 @@ struct OwnMaster {
     ingress: watch::Sender<Arc<IngressState>>,
 }
 
-/// Starts the background job of one master.
+/// Starts the background job of one master. Returns the routes for previews, which only a cluster of nodes has.
 pub(super) fn start(
     jobs: &mut BackgroundJobs,
     environment: &Environment,
     apis: &MasterApis,
     clock: &Arc<SystemClock>,
-) {
+) -> axum::Router {
     let (config, keys) = (environment.config.ingress.clone(), environment.secret_keys.clone());
     let (registry, clock) = (apis.registry.clone(), Arc::clone(clock));
     let master = Arc::new(OwnMaster {
@@ -68,6 +69,16 @@ pub(super) fn start(
         data_dir: environment.data.root().to_owned(),
         clock: Arc::clone(&clock),
     };
+    let previews = Previews {
+        registry: registry.clone(),
+        services: Arc::clone(&apis.marathon),
+        ingress: master.ingress.subscribe(),
+        clock: clock.clone(),
+    };
+    let router = match environment.config.peers {
+        Some(_) => mesita_server::previews_router(Arc::new(previews.clone())),
+        None => axum::Router::new(),
+    };
     jobs.spawn_until_shutdown("leader jobs", async move {
         let mut leadership = registry.watch_leadership();
         loop {
@@ -78,7 +89,8 @@ pub(super) fn start(
                         Controller::new(config.clone(), master.clone(), keys.clone(), clock.clone());
                     master.ingress.send_replace(Arc::default());
                     let alerts = Box::pin(mesita_alerts::run(&*master, &keys, &*clock));
-                    tokio::join!(Box::pin(controller.run(registry.watch())), alerts, Box::pin(backups.run()));
+                    let routes = Box::pin(controller.run(registry.watch()));
+                    tokio::join!(routes, alerts, Box::pin(backups.run()), Box::pin(previews.keep_removing()));
                 }
                 std::future::pending().await
             };
@@ -90,6 +102,7 @@ pub(super) fn start(
             }
         }
     });
+    router
 }
 
 #[async_trait]

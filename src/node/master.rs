@@ -266,7 +266,7 @@ impl RunningMaster {
         let prober = prober(environment, proxy.as_ref());
         let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, environment);
         let metrics = metrics(environment, number, &registry, &master, &service);
-        let image_routes = tags_router(environment, &registry, &master);
+        let release_routes = tags_router(environment, &registry, &master);
         let reports = environment.node_reports.clone();
         let apis = MasterApis {
             registry: registry.clone(),
@@ -283,7 +283,8 @@ impl RunningMaster {
             cluster: Arc::new(ClusterOperations::new(registry.clone(), master, Arc::clone(clock), reports)),
         };
         #[cfg(feature = "tls")]
-        super::leader_jobs::start(&mut jobs, environment, &apis, clock);
+        let release_routes =
+            release_routes.merge(super::leader_jobs::start(&mut jobs, environment, &apis, clock));
         environment.leading.put(id, apis);
 
         // The scheduler API redirects its clients to the leader. The other APIs pass requests on to the leader.
@@ -292,7 +293,7 @@ impl RunningMaster {
             .merge(start_page_and_faults(&mut jobs, environment))
             .merge(mesita_server::history_router(leading))
             .merge(sessions_router(environment, &registry))
-            .merge(image_routes)
+            .merge(release_routes)
             .merge(events_router(&registry, clock))
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));

@@ -25,10 +25,23 @@ pub(super) fn machine_ports(config: &NodeConfig) -> Option<MachinePorts> {
     let default_address = if config.peers.is_some() { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
     Some(MachinePorts {
         ingress: fixed.map(|listen| listen.address).collect(),
+        apis: fixed_apis(config),
         default_address: default_address.into(),
         is_node: config.peers.is_some(),
         find_holder,
     })
+}
+
+/// [`find_holder`] ignores this node, so its own APIs are listed instead. Those that can use another port are omitted.
+fn fixed_apis(config: &NodeConfig) -> Vec<(SocketAddr, &'static str)> {
+    let mut apis = vec![
+        (config.master, "master.addr"),
+        (config.agent, "agent.addr"),
+        (config.marathon, "marathon.addr"),
+    ];
+    apis.extend(config.peers.iter().map(|peers| (peers.listen, "peer.addr")));
+    apis.retain(|(listen, _)| listen.required && listen.address.port() != 0);
+    apis.into_iter().map(|(listen, key)| (listen.address, key)).collect()
 }
 
 /// The program that holds a TCP port, unless it is this node or its data plane.

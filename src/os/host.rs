@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 
 pub use super::system::host::{
-    check_runs_nodes, hard_limits, has_legacy_iptables, linux_version, route_table,
+    check_runs_nodes, hard_limits, has_legacy_iptables, linux_version, lower_thread_priority, route_table,
 };
 use super::{disk, system};
 

@@ -88,6 +88,9 @@ pub fn signal(pid: i32, signal: Signal) {
     // ESRCH means that the process has ended. EPERM happens only with children that changed their user, which this
     // process cannot signal at all.
     let _ = kill(Pid::from_raw(pid), signal);
+    if signal == Signal::SIGSTOP {
+        crate::system::processes::stop_threads(pid);
+    }
 }
 
 /// Sends a signal to a process group; one that has ended is no error.

@@ -63,3 +63,12 @@ pub(crate) fn loaded(text: &str) -> Loaded {
     let request = Request { current_directory: folder.path().to_owned(), ..Request::default() };
     mesita_client::local::folder::load(&request).expect("a valid file")
 }
+
+/// Reads a Compose file as the project `shop`.
+pub(crate) fn project_of(text: &str) -> mesita_compose::reader::Project {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
+    let request =
+        mesita_compose::reader::Request { current_directory: folder.path().to_owned(), ..Default::default() };
+    mesita_client::local::folder::load(&request).expect("valid").project
+}

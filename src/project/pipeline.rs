@@ -13,19 +13,23 @@ use mesita_client::older_clusters::lacks_field;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Reporter, Result};
+use mesita_compose::reader::Project;
+use mesita_definitions::routes::is_rules_label;
 use mesita_messages::release_plan::PlannedReceipt;
-use mesita_registry::core::{RECORDS_COPIES, RECORDS_PROJECTS};
+use mesita_registry::core::{APPLIES_ROUTE_RULES, RECORDS_COPIES, RECORDS_PROJECTS};
 
-use crate::release;
 use crate::replaced_secrets::ReplacedSecrets;
 use crate::shipment::ProjectSecrets;
 use crate::workload::{Workload, documents};
+use crate::{release, shared_data};
 
 /// A request to apply the files of a project.
 pub(crate) struct PreparedRelease<'a> {
     pub(crate) apply: Apply,
     /// The apps from which the request was made.
     pub(crate) apps: &'a [Workload],
+    /// The project from which the apps were made.
+    pub(crate) files: &'a Project,
     /// What the secret store gets just before the request.
     pub(crate) secrets: &'a ProjectSecrets,
 }
@@ -62,6 +66,7 @@ impl PreparedRelease<'_> {
     pub(crate) async fn submit(self, client: &ProjectClient, is_dry_run: bool) -> Result<SentRelease> {
         let mut apply = self.apply;
         let warnings = check_label_support(client.services(), self.apps).await?;
+        Box::pin(shared_data::check_orphans(client, &apply, self.files)).await?;
         replace_outdated(client, self.apps, &mut apply).await?;
         let replaced_secrets = match is_dry_run {
             true => ReplacedSecrets::default(),
@@ -101,8 +106,15 @@ pub async fn send(
 /// Looks for labels that a master of an earlier version would store and ignore, and returns warnings for those that can wait for the upgrade.
 ///
 /// # Errors
-/// Replicas would run without their names and roles, or the cluster does not answer.
+/// Replicas would run without their names and roles, routes would be served without their rules, or the cluster
+/// does not answer.
 pub(crate) async fn check_label_support(services: &MarathonClient, apps: &[Workload]) -> Result<Vec<String>> {
+    let has_rules = |app: &Workload| matches!(app, Workload::App(app) if app.labels.keys().any(|name| is_rules_label(name)));
+    if apps.iter().any(has_rules) && services.command_version().await? < APPLIES_ROUTE_RULES {
+        let problem =
+            "the cluster runs an older version of mesita, which would serve routes without their rules";
+        return Err(ClientError::new(problem).hint("upgrade all of its nodes first"));
+    }
     // Each label, the command version since which masters act on it, and its key in compose files.
     let mut used = vec![
         (replicas::TEMPLATES, RECORDS_COPIES, "x-mesita.templates"),

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::kept_container::compose_labels;
-use mesita_api::projects::{Apply, Goal, Receipt, ServiceDefinition};
+use mesita_api::projects::{Apply, Goal, Receipt, ServiceDefinition, Verdict};
 use mesita_api::task_labels::PROJECT;
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
-use mesita_client::{ClientError, Reporter, Result};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::reader::Loaded;
 use mesita_messages::release_plan::PlannedReceipt;
 use serde_json::json;
@@ -86,7 +86,7 @@ impl Rollout {
                     timeout_seconds: Some(timeout.as_secs()),
                     ..self.request(loaded, apps).await?
                 };
-                let release = PreparedRelease { apply, apps, secrets: &self.secrets };
+                let release = PreparedRelease { apply, apps, files: &loaded.project, secrets: &self.secrets };
                 let sending = self.send_release(release, &loaded.project.name, &client, reporter);
                 if let Some(sent) = if_allowed(Box::pin(sending).await)? {
                     return Ok(sent);
@@ -151,6 +151,40 @@ impl Rollout {
         })
     }
 
+    /// Creates the containers of a project and its volumes, without starting those that are not running.
+    ///
+    /// # Errors
+    /// The cluster rejects the apps, or cannot create their containers within `timeout`.
+    pub(crate) async fn create(
+        &self,
+        services: &MarathonClient,
+        apps: &[Workload],
+        timeout: Duration,
+    ) -> Result<()> {
+        let Some((loaded, client)) = self.project_for(services, apps).await? else {
+            return Err(
+                ClientError::new("this cluster does not support releases").hint("upgrade all of its masters")
+            );
+        };
+        let apply = Apply { goal: Goal::Created, ..self.request(loaded, apps).await? };
+        let release = PreparedRelease { apply, apps, files: &loaded.project, secrets: &self.secrets };
+        let number = Box::pin(release.submit(&client, false)).await?.planned.receipt.release;
+        let project = &loaded.project.name;
+        match tokio::time::timeout(timeout, client.verdict(number)).await {
+            Ok(Ok(Verdict::Succeeded)) => Ok(()),
+            Ok(Ok(Verdict::Failed(failure))) => Err(ClientError::new(failure.to_string())),
+            Ok(Ok(Verdict::Superseded)) => {
+                Err(ClientError::new(format!("a later change of {project} has replaced this one")))
+            }
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(ClientError::with(
+                Exit::TimedOut,
+                format!("timed out creating the containers of {project}"),
+            )
+            .hint(format!("run `mesita ps -p {project}` to see what they are waiting for"))),
+        }
+    }
+
     /// The cluster's plan for `Rollout::send`. `None` if that would use `/v2`, which has no dry
     /// run, or if the request is not known without an engine.
     ///
@@ -169,7 +203,7 @@ impl Rollout {
                 return Ok(None);
             }
         };
-        let release = PreparedRelease { apply, apps, secrets: &self.secrets };
+        let release = PreparedRelease { apply, apps, files: &loaded.project, secrets: &self.secrets };
         Ok(if_allowed(Box::pin(release.submit(&client, true)).await)?.map(|sent| sent.planned))
     }
 

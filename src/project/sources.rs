@@ -27,8 +27,8 @@ use super::shipment::{ProjectSecrets, Shipment};
 use super::volumes::TemporaryVolumes;
 use super::workload::Workload;
 use super::{app_files, cluster_search};
-use crate::compose_rules;
 use crate::local::project_state::ProjectState;
+use crate::{compose_rules, running_test};
 
 /// What the user has chosen to deploy.
 #[derive(Clone, Debug, Default)]
@@ -104,6 +104,7 @@ impl Sources {
         let mut orphans = OrphanPolicy::default();
         let compose = if needs_project || (marathon.is_empty() && folder::has_compose_file(&request)) {
             let mut loaded = folder::load_from(&request, read)?;
+            running_test::confine(&mut loaded.project);
             orphans = OrphanPolicy::new(&loaded.project, self.remove_orphans);
             select(&mut loaded.project, &request.services, true);
             Some(loaded)
@@ -159,6 +160,7 @@ impl Definitions {
         // This also activates the profiles of the service.
         request.services = vec![name.to_owned()];
         let mut loaded = folder::load(&request)?;
+        running_test::confine(&mut loaded.project);
         select(&mut loaded.project, &request.services, has_dependencies);
         // A one-off task and a new replica run the code of the deployed release.
         let images = ImagePolicy { prefers_deployed: true, ..ImagePolicy::default() };
@@ -174,6 +176,12 @@ impl Definitions {
             marathon_files: Vec::new(),
             orphans: OrphanPolicy::default(),
         }
+    }
+
+    /// The same definitions, which also remove the services that the files no longer have.
+    pub(crate) fn removing_orphans(self) -> Self {
+        let orphans = self.compose_project().map(|project| OrphanPolicy::new(project, true));
+        Self { orphans: orphans.unwrap_or_default(), ..self }
     }
 
     /// The same definitions with other flags for their images.

@@ -23,7 +23,7 @@ use axum::middleware::Next;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesita_api::access::{ExecutorCaller, Permissions, is_executor_api, is_open_to_all, roles_of};
-use mesita_api::http_names::TOKEN_FILE;
+use mesita_api::http_names::{PROJECT_HEADER, TOKEN_FILE};
 use mesita_api::project_scope::ProjectOwnership;
 use mesita_api::v1::scheduler;
 use mesita_base::exhaustion::Exhaustion;
@@ -67,6 +67,9 @@ pub trait TokenCheck: Send + Sync {
 
     /// Returns the caller to whom a token belongs. `name` is the user name, if the request has basic authentication.
     fn find(&self, name: Option<&str>, token: &str) -> Option<Caller>;
+
+    /// Returns the caller for a request that acts on this project. A preview token has access to one preview at a time.
+    fn for_project(&self, caller: Caller, project: &str) -> Caller;
 
     /// Changes when callers may have lost their access: a token was revoked or has expired, or the APIs begin to
     /// require tokens.
@@ -222,7 +225,9 @@ pub(super) async fn check(State(access): State<Access>, mut request: Request, ne
         },
         Access::Tokens(tokens) => {
             let is_local = connection.is_some_and(|connection| connection.is_local);
+            let project = request.headers().get(PROJECT_HEADER).and_then(|name| name.to_str().ok());
             caller_with_token(tokens.as_ref(), authorization.as_ref(), path)
+                .map(|caller| tokens.for_project(caller, project.unwrap_or_default()))
                 .map_err(|problem| ask_for_token(path, problem, is_local.then(|| tokens.own_file())))
         }
     };
@@ -409,6 +414,10 @@ mod tests {
             };
             let is_valid = token == "secret" && !*self.is_revoked.borrow();
             (name.is_none_or(|name| name == "ci") && is_valid).then_some(caller)
+        }
+
+        fn for_project(&self, caller: Caller, _: &str) -> Caller {
+            caller
         }
 
         fn changes(&self) -> watch::Receiver<()> {

@@ -35,6 +35,7 @@ mod operator;
 mod own_cluster;
 mod page;
 mod path;
+mod previews;
 mod project_scope;
 mod revocation;
 mod scheduler;
@@ -73,6 +74,7 @@ pub use own_cluster::OwnCluster;
 pub use page::Page;
 #[cfg(feature = "tls")]
 pub use page::PageLogins;
+pub use previews::previews_router;
 pub use serve::{Limits, serve};
 pub use sessions::{BackupSecretSource, backup_contents_router, backup_files_router, sessions_router};
 pub use tags::tags_router;

@@ -35,6 +35,10 @@ impl TokenCheck for RequiredTokens {
         self.0.find(name, token)
     }
 
+    fn for_project(&self, caller: Caller, project: &str) -> Caller {
+        self.0.for_project(caller, project)
+    }
+
     fn changes(&self) -> watch::Receiver<()> {
         self.0.changes()
     }
@@ -78,6 +82,10 @@ mod tests {
 
         fn find(&self, _: Option<&str>, token: &str) -> Option<Caller> {
             (token == "known").then(Caller::anybody)
+        }
+
+        fn for_project(&self, caller: Caller, _: &str) -> Caller {
+            caller
         }
 
         fn changes(&self) -> watch::Receiver<()> {

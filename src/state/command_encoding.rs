@@ -33,6 +33,10 @@ impl Command {
                 extension.capacity_holds = holds;
                 return wire::Command::default();
             }
+            Self::Previews(change) => {
+                extension.preview_change = serde_json::json!(change).to_string();
+                return wire::Command::default();
+            }
             Self::Put(plan) => Wire::PutPlan(plan_to_wire(*plan, extension)),
             Self::Step { deployment_id, step } => {
                 Wire::DeploymentStep(wire::DeploymentStep { deployment_id, step })
@@ -81,6 +85,11 @@ impl Command {
         use wire::command::Command as Wire;
 
         let (message, extension) = (wire::Command::decode(bytes)?, CommandExtension::decode(bytes)?);
+        if !extension.preview_change.is_empty() {
+            return Ok(Self::Previews(
+                serde_json::from_str(&extension.preview_change).map_err(DecodeError::of_previews)?,
+            ));
+        }
         if !extension.capacity_holds.is_empty() {
             return Ok(Self::HoldCapacity(extension.capacity_holds));
         }

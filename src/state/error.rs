@@ -13,3 +13,9 @@ pub enum DecodeError {
     #[error("{0}")]
     Content(String),
 }
+
+impl DecodeError {
+    pub(crate) fn of_previews(error: serde_json::Error) -> Self {
+        Self::Content(format!("invalid record of previews: {error}"))
+    }
+}

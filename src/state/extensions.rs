@@ -19,6 +19,9 @@ pub(super) struct CommandExtension {
     /// [`Command::HoldCapacity`](crate::Command::HoldCapacity), if the generated message has no command.
     #[prost(message, repeated, tag = "101")]
     pub(super) capacity_holds: Vec<CapacityHold>,
+    /// [`Command::Previews`](crate::Command::Previews) as JSON, if the generated message has no command.
+    #[prost(string, tag = "102")]
+    pub(super) preview_change: String,
 }
 
 /// The additional fields of `mesita.service.State`.
@@ -26,4 +29,7 @@ pub(super) struct CommandExtension {
 pub(super) struct StateExtension {
     #[prost(message, repeated, tag = "100")]
     pub(super) capacity_holds: Vec<CapacityHold>,
+    /// [`Previews`](crate::Previews) as JSON.
+    #[prost(string, tag = "101")]
+    pub(super) previews: String,
 }

@@ -12,6 +12,7 @@ mod images;
 pub mod jobs;
 mod operations;
 mod owners;
+mod previews;
 mod projects;
 mod replicated;
 mod reservations;
@@ -24,6 +25,7 @@ pub use groups::{GroupChanges, GroupRecords, GroupSnapshot, ReplacedGroup};
 pub use images::{ImageChange, Images, ImagesInUse, MAX_IMAGES, StoredImage};
 pub use operations::{OperationRecord, Operations, OperationsUpdate};
 pub use owners::{ProjectAccess, with_owners};
+pub use previews::{PreviewChange, Previews};
 pub use projects::{
     EndRelease, NewRelease, Operation, ProjectRecord, Projects, ReleaseOrder, ReleaseRecord, project_group,
     shown_release,

@@ -255,6 +255,10 @@ impl Projects {
     }
 
     /// Records a verdict. The first one on a release stands.
+    pub(super) fn forget(&mut self, project: &str) {
+        self.0.remove(&project_group(project));
+    }
+
     pub(super) fn end_release(&mut self, end: EndRelease) {
         let Some(project) = self.0.get_mut(&project_group(&end.project)).map(Arc::make_mut) else { return };
         if let Some(release) = project.releases.iter_mut().find(|release| release.number == end.number) {

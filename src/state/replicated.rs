@@ -188,6 +188,8 @@ pub enum Command {
     Reservations(ReservationChange),
     /// Adds, changes or removes at least one capacity hold. Since version 14 of the registry's commands.
     HoldCapacity(Vec<CapacityHold>),
+    /// Changes the previews. Since version 14 of the registry's commands.
+    Previews(Box<crate::PreviewChange>),
     /// A command, and the owners to record if it succeeds. Since version 12 of the registry's commands.
     WithOwners(Vec<wire::Ownership>, Box<Command>),
     /// The master has assigned an id to the framework.
@@ -230,6 +232,7 @@ pub struct State {
     pub(super) operations: Operations,
     pub(super) owners: Owners,
     pub(super) capacity: CapacityHolds,
+    pub(super) previews: crate::Previews,
 }
 
 impl State {
@@ -365,6 +368,7 @@ impl State {
             Command::Images(change) => Arc::make_mut(&mut self.images).apply(change),
             Command::Reservations(change) => Arc::make_mut(&mut self.reservations).apply(change),
             Command::HoldCapacity(holds) => self.capacity.apply(holds),
+            Command::Previews(change) => return self.change_previews(*change),
             Command::WithOwners(records, command) => match self.apply(*command, _time) {
                 Reply::Done => self.owners = std::mem::take(&mut self.owners).with(records),
                 refusal => return refusal,

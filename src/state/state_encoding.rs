@@ -54,7 +54,7 @@ impl State {
         };
         let capacity_holds = self.capacity.iter().map(|hold| (**hold).clone()).collect();
         let mut bytes = state.encode_to_vec();
-        bytes.extend(StateExtension { capacity_holds }.encode_to_vec());
+        bytes.extend(StateExtension { capacity_holds, previews: self.previews.to_json() }.encode_to_vec());
         bytes
     }
 
@@ -65,7 +65,8 @@ impl State {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let state = wire::State::decode(bytes)?;
         let mut capacity = CapacityHolds::default();
-        capacity.apply(StateExtension::decode(bytes)?.capacity_holds);
+        let extension = StateExtension::decode(bytes)?;
+        capacity.apply(extension.capacity_holds);
         let apps = state.apps.into_iter().map(AppEntry::from_wire);
         let apps = apps.map(|entry| (entry.current.id.clone(), Arc::new(entry)));
         let deployments = state.deployments.into_iter().map(|deployment| {
@@ -94,6 +95,7 @@ impl State {
             operations: Operations::from_wire(state.operations),
             owners: Owners::default().with(state.owners),
             capacity,
+            previews: crate::Previews::from_json(&extension.previews).map_err(DecodeError::of_previews)?,
             framework_id: state.framework_id,
             apps: apps.collect(),
             deployments: deployments.collect(),

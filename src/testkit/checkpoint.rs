@@ -187,7 +187,7 @@ pub(super) async fn save_in(
         }
     };
     let starting = start(remote, prepared.manifest.start_stages());
-    let saving = stop_and_save(remote, directory, prepared);
+    let saving = stop_and_save(remote, directory, prepared, options.reporter);
     let saved = tokio::select! {
         saved = remote.within(options.timeout, "the checkpoint to finish", saving) => Some(saved),
         () = &mut interrupt => {
@@ -281,8 +281,9 @@ async fn stop_and_save(
     remote: &RemoteProject,
     directory: &Path,
     prepared: PreparedSave,
+    reporter: &dyn Reporter,
 ) -> Result<(), ProjectError> {
-    let PreparedSave { manifest, containers, helper_image } = prepared;
+    let PreparedSave { mut manifest, containers, helper_image } = prepared;
     let unwritable = ProjectError::of_file(directory);
     private_directory(directory).map_err(&unwritable)?;
     // Only a service that can write to a volume has something to save, and so needs its grace period.
@@ -296,6 +297,15 @@ async fn stop_and_save(
     remote.release(ProjectChange::Stop(selection(writers, Goal::Started))).await?;
     let archive = directory.join(NEW_ARCHIVE_FILE);
     volume_archive::save(&remote.engine, &manifest.volumes, &helper_image, &archive).await?;
+    if !manifest.volumes.is_empty() {
+        match volume_archive::attributes(&remote.engine, &manifest.volumes).read().await {
+            Ok(attributes) => manifest.set_attributes(&attributes),
+            // Most volumes have none, so the checkpoint is still useful.
+            Err(error) => {
+                reporter.warning(&format!("the checkpoint omits extended attributes and ACLs: {error}"))
+            }
+        }
+    }
     manifest.commit(directory).map_err(&unwritable)
 }
 
@@ -306,6 +316,7 @@ pub(super) async fn restore_volumes(
     scope: RestoreScope,
 ) -> Result<RestoredServices, ProjectError> {
     let mut manifest = Manifest::read(directory, remote.name())?;
+    let attributes = manifest.attributes()?;
     let archive = directory.join(ARCHIVE_FILE);
     let archive = tokio::fs::File::open(&archive).await.map_err(ProjectError::of_file(&archive))?;
     let status = remote.status().await?;
@@ -334,6 +345,11 @@ pub(super) async fn restore_volumes(
     remove_containers(&remote.engine, |container| container.is_one_off || !kept.contains(&container.service))
         .await?;
     volume_archive::restore(&remote.engine, &manifest.volumes, &image, archive).await?;
+    if !attributes.is_empty() {
+        volume_archive::attributes(&remote.engine, &manifest.volumes).set(&attributes).await.map_err(
+            |error| ProjectError::Request(format!("cannot restore extended attributes and ACLs: {error}")),
+        )?;
+    }
     Ok(RestoredServices { stages: manifest.start_stages(), kept })
 }
 

@@ -12,7 +12,9 @@ use mesita_compose::reader::Loaded;
 use mesita_definitions::routes::ROUTES_OPTIONAL;
 use mesita_project::apply::DeploymentPlan;
 use mesita_project::containers::ProjectContainers;
+use mesita_project::isolation::{Isolation, Purpose, isolate};
 use mesita_project::release::{self, ReleaseOptions};
+use mesita_project::running_test;
 use mesita_project::sources::Definitions;
 use serde_json::json;
 
@@ -20,12 +22,8 @@ use super::addresses::{PublishedPorts, publish_in};
 use super::command::Command;
 use super::error::ProjectError;
 use super::folders::isolate_folders;
-use super::isolation::{Isolation, isolate};
 use super::options::ProjectOptions;
 use super::readiness::{self, QUICK_INTERVAL_MS, VolumeContent};
-
-/// The environment variable that tells a command the name of the isolated project under test.
-pub const ISOLATED_PROJECT_VARIABLE: &str = "MESITA_ISOLATED_PROJECT";
 
 /// The definitions of a test's project. A reset gives it other ones, and so does a change of the number of replicas with
 /// identities.
@@ -183,15 +181,7 @@ impl TestDefinitions {
 
 /// Gives a project this name, and makes all that it creates its own. Returns warnings.
 pub(super) fn isolate_as(name: &str, loaded: &mut Loaded, options: &ProjectOptions) -> Vec<String> {
-    isolate(&mut loaded.project, &Isolation { name, published: &options.published })
-}
-
-/// Returns `true` if this process is a command that is testing the isolated project with this name.
-///
-/// That project's services already exist, and their definitions differ from the Compose files.
-#[must_use]
-pub fn is_isolated_project(project: &str) -> bool {
-    std::env::var(ISOLATED_PROJECT_VARIABLE).is_ok_and(|name| name == project)
+    isolate(&mut loaded.project, &Isolation { name, published: &options.published, purpose: Purpose::Test })
 }
 
 /// Rewrites the loaded files to use the networks and volumes of the isolated project with the same name, so that a
@@ -206,8 +196,7 @@ pub fn is_isolated_project(project: &str) -> bool {
 pub async fn isolate_like_parent(loaded: &mut Loaded, reporter: &dyn Reporter) -> Result<(), ProjectError> {
     let project = &mut loaded.project;
     let name = project.name.clone();
-    // The start of the copy has reported the warnings.
-    isolate(project, &Isolation { name: &name, published: &[] });
+    running_test::confine(project);
     let containers = ProjectContainers::connect(&name).await?.list().await?;
     let services = containers.iter().filter(|container| !container.is_one_off);
     let images = services.filter_map(|one| Some((one.service.clone(), one.summary.image.clone()?))).collect();

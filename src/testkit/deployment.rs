@@ -10,12 +10,12 @@ use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate};
 use mesita_client::Reporter;
 use mesita_client::services::faults::FaultClient;
 use mesita_docker::containerizer::is_cut_off;
+use mesita_project::isolation::network_owner;
 
 use super::addresses::Forwarder;
 use super::definitions::TestDefinitions;
 use super::error::ProjectError;
 use super::health::{self, HealthStep};
-use super::isolation::network_owner;
 use super::ownership::OwnedProject;
 use super::remote::{RemoteProject, selection};
 

@@ -113,6 +113,7 @@ pub(super) async fn isolate_folders(
     images: &BTreeMap<String, String>,
     reporter: &dyn Reporter,
 ) -> Result<Vec<String>, ProjectError> {
+    project.has_isolated_folders = true;
     let paths = BTreeSet::from_iter(all_folder_mounts(project).iter().map(|one| one.path.to_owned()));
     if paths.is_empty() {
         return Ok(Vec::new());

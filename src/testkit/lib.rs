@@ -5,7 +5,7 @@
 //! through Docker. [`up`] performs these steps:
 //!
 //! 1. `options::ProjectOptions::load` reads the files, with the test's variables and overrides.
-//! 2. `isolation::isolate` renames the project, and removes anything that parallel tests would share.
+//! 2. `mesita_project::isolation::isolate` renames the project, and removes anything that parallel tests would share.
 //! 3. `record::ProjectRecord::create` records on disk that this process owns the project, and
 //!    `record::remove_abandoned` removes the projects of killed processes. `ci_container` does the same for a process
 //!    in a container.
@@ -34,7 +34,6 @@ mod folder_content;
 mod folders;
 mod health;
 mod images;
-mod isolation;
 mod jobs;
 mod logs;
 mod manifest;
@@ -54,11 +53,12 @@ mod volume_archive;
 
 pub use addresses::{address_variable, if_published};
 pub use command::{Command, Output};
-pub use definitions::{ISOLATED_PROJECT_VARIABLE, is_isolated_project, isolate_like_parent};
+pub use definitions::isolate_like_parent;
 pub use error::ProjectError;
 pub use faults::{Link, Outage, lose_agent};
 pub use jobs::jobs_in_files;
 pub use logs::LogMark;
+pub use mesita_project::running_test::{ISOLATED_PROJECT_VARIABLE, is_isolated_project};
 pub use options::ProjectOptions;
 pub use project::{Checkpoint, Project};
 pub use record::remove_abandoned_projects;

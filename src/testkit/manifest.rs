@@ -6,6 +6,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use mesita_api::projects::ProjectStatus;
 use mesita_definitions::AppSpec;
 use mesita_os::files::{remove, sync_directory, write_private};
@@ -42,6 +44,9 @@ pub(super) struct Manifest {
     /// The length of the archive. Checkpoints of 0.2.0 do not have it.
     #[serde(default)]
     archive_bytes: Option<u64>,
+    /// The extended attributes and ACLs in the volumes, in Base64. Checkpoints of 0.3.0 do not have them.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    attributes: String,
 }
 
 impl Manifest {
@@ -111,6 +116,18 @@ impl Manifest {
         Ok(manifest)
     }
 
+    pub(super) fn set_attributes(&mut self, attributes: &[u8]) {
+        self.attributes = STANDARD.encode(attributes);
+    }
+
+    pub(super) fn attributes(&self) -> Result<Vec<u8>, ProjectError> {
+        STANDARD.decode(&self.attributes).map_err(|error| {
+            ProjectError::Invalid(format!(
+                "nothing was changed, because {MANIFEST_FILE} is damaged: {error}; save the checkpoint again"
+            ))
+        })
+    }
+
     /// Replaces the checkpoint in `directory` by this manifest and [`NEW_ARCHIVE_FILE`].
     pub(super) fn commit(mut self, directory: &Path) -> io::Result<()> {
         // The steps that a full disk can fail come before the earlier checkpoint goes.
@@ -161,6 +178,19 @@ mod tests {
         assert_eq!(manifest.start_stages(), [Scales::from([("db".into(), 1), ("web".into(), 2)])]);
         assert_eq!(Vec::from_iter(&manifest.completed), ["migrate"]);
         assert_eq!(manifest.volumes[0].name, "shop_data");
+        assert_eq!(manifest.attributes().unwrap(), b"");
+    }
+
+    #[test]
+    fn attributes_are_stored_with_the_manifest_and_damage_is_reported() {
+        let folder = old_checkpoint();
+        let mut manifest = Manifest::read(folder.path(), "shop").unwrap();
+        manifest.set_attributes(b"\0\xff");
+        manifest.commit(folder.path()).unwrap();
+        let mut manifest = Manifest::read(folder.path(), "shop").unwrap();
+        assert_eq!(manifest.attributes().unwrap(), b"\0\xff");
+        manifest.attributes.push('!');
+        assert!(manifest.attributes().unwrap_err().to_string().contains("checkpoint.json is damaged"));
     }
 
     #[test]

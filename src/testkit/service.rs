@@ -12,11 +12,11 @@ use mesita_client::services::faults::FaultClient;
 use mesita_client::services::replica_sets::ContainerChoice;
 use mesita_compose::reader::model::{NetworkMode, Protocol};
 use mesita_project::containers::{ContainerChange, ServiceContainer, chosen};
+use mesita_project::isolation::network_owner;
 
 use super::addresses::{Upstream, present_address};
 use super::deployment::{Deployment, POLL_INTERVAL};
 use super::error::ProjectError;
-use super::isolation::network_owner;
 use super::remote::selection;
 
 /// A service of a project, or one of its replicas.

@@ -2,6 +2,7 @@
 //!
 //! Docker reads and writes the archive through a helper container that mounts the volumes but is never started. This
 //! preserves owners, permissions and links without root, and works with any image, even one that contains no programs.
+//! Docker omits extended attributes and ACLs, so a second container reads and sets those ([`attributes`]).
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -18,6 +19,7 @@ use mesita_agent::containerizer::RunningTask as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
 use mesita_docker::engine::{ReadContainers as _, is_absent, whole_archive};
+use mesita_faults::VolumeAttributes;
 use mesita_project::containers::copy::read_archive;
 use mesita_project::containers::{ContainerChange, ProjectContainers, engine_error};
 use serde::{Deserialize, Serialize};
@@ -111,6 +113,13 @@ pub(super) async fn restore(
     let written = helper.write_files("/", archive).await.map_err(ProjectError::of_request);
     let removed = remove_helpers(engine).await;
     written.and(removed)
+}
+
+/// Gives access to the extended attributes in volumes. [`remove_helpers`] also removes its container.
+pub(super) fn attributes(engine: &ProjectContainers, volumes: &[DataVolume]) -> VolumeAttributes {
+    let labels = HashMap::from([(HELPER_LABEL.to_owned(), engine.project.clone())]);
+    let names = volumes.iter().map(|volume| volume.name.clone()).collect();
+    VolumeAttributes::new(engine.client.clone(), labels, names)
 }
 
 async fn create_helper(

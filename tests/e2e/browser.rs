@@ -101,7 +101,7 @@ impl Browser {
     }
 
     /// Loads a page anew, and returns whether its scripts have arrived in spite of [`NETWORK_CHANGED`].
-    fn load(&mut self, url: &str) -> bool {
+    pub(crate) fn load(&mut self, url: &str) -> bool {
         self.go_to("about:blank");
         if self.call("Page.navigate", json!({ "url": url }))["errorText"] == NETWORK_CHANGED {
             return false;

@@ -36,7 +36,8 @@ fn usage_errors_name_the_nearest() {
     let wrong = run(&["cluster", "token", "create", "fw"]);
     let said = text(&wrong.stderr);
     assert!(
-        wrong.status.code() == Some(2) && said.contains("--read, --role ROLE, --project NAME or --admin"),
+        wrong.status.code() == Some(2)
+            && said.contains("--read, --role ROLE, --project NAME, --previews PROJECT or --admin"),
         "{said}"
     );
     let wrong = run(&["dev", "--agent-resources", "cpus:many"]);

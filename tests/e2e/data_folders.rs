@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use serde_json::json;
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::remove_volumes_named;
+use crate::engine::{engine, remove_volumes_named};
 use crate::harness::needs::is_root;
 use crate::local_node::node_beside;
 use crate::support::wait_for;
@@ -74,6 +74,62 @@ fn a_test_and_its_one_off_tasks_get_a_volume_and_share_the_source_code() {
         "{said}"
     );
     assert_eq!(writers(&shop), [""; 0]);
+}
+
+/// Runs `mesita` with these arguments inside an isolated test. Returns its error output if it fails.
+fn inside_test(shop: &ComposeFolder, line: &str) -> Result<(), String> {
+    let with = ["with", "--isolate", "compose.yaml", "--", env!("CARGO_BIN_EXE_mesita")];
+    let output = shop.run(&Vec::from_iter(with.into_iter().chain(line.split(' '))));
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+#[test]
+fn no_command_inside_a_test_writes_to_the_developers_folder() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    fs::create_dir(shop.path().join("data")).expect("made");
+    fs::write(shop.path().join("data/PG_VERSION"), "").expect("written");
+    save(&shop, &["./data:/data"]);
+    for line in ["compose up -d", "up -d"] {
+        let printed = inside_test(&shop, line).expect_err(line);
+        assert!(printed.contains("inside an isolated test"), "{line}: {printed}");
+    }
+    assert_eq!(inside_test(&shop, "run db touch /data/writers"), Ok(()));
+    assert!(!shop.path().join("data/writers").exists());
+}
+
+#[test]
+fn no_command_inside_a_test_removes_the_developers_volume() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let volume = format!("{}-fixed", shop.name);
+    let db = shop.service("exec sleep 1000", json!({ "volumes": ["data:/data"], "network_mode": "none" }));
+    shop.save(&json!({ "services": { "db": db }, "volumes": { "data": { "name": volume } } }));
+    shop.says(&["up", "-d"]);
+    shop.says(&["down"]);
+    for line in ["compose down -v", "down --volumes"] {
+        let outcome = inside_test(&shop, line);
+        assert_eq!(engine("GET", &format!("/volumes/{volume}"), b"").0, 200, "{line}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_renamed_service_does_not_start_next_to_its_predecessor_on_one_volume() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let save = |name: &str| {
+        let db =
+            shop.service("exec sleep 1000", json!({ "volumes": ["data:/data"], "network_mode": "none" }));
+        shop.save(&json!({ "services": { name: db }, "volumes": { "data": {} } }));
+    };
+    save("db");
+    shop.says(&["up", "-d"]);
+    save("postgres");
+    for command in [&["deploy"][..], &["compose", "up", "-d"]] {
+        let output = shop.run(command);
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && printed.contains("postgres would write to"), "{printed}");
+    }
+    assert_eq!(["db", "postgres"].map(|name| shop.containers(name).len()), [1, 0]);
+    shop.says(&["deploy", "--remove-orphans"]);
+    assert_eq!(["db", "postgres"].map(|name| shop.containers(name).len()), [0, 1]);
 }
 
 /// `db` writes to `./data`, which has a backup, and `proxy` reads it.

@@ -120,6 +120,7 @@ mod replicas;
 #[path = "../../examples/resilience/tests/shop.rs"]
 mod resilience_example;
 mod restic_backups;
+mod routed;
 mod seaweed;
 mod secrets;
 mod services;

@@ -36,7 +36,7 @@ const FILTERED: &str = "/ /ping /health /version /ui /ui/assets/{name} /api/v1 /
     /mesita/v1/conditions /mesita/v1/events";
 
 /// Routes that must refuse the thing of another owner, each with such a thing in place of its part from the first `{`.
-const CHECKED: [(&str, &str); 17] = [
+const CHECKED: [(&str, &str); 20] = [
     ("/v2/apps/{*path}", "my-blog/swordfish"),
     ("/v2/groups/{*path}", "other"),
     ("/v2/pods/{*path}", "my-blog/swordfish"),
@@ -47,6 +47,9 @@ const CHECKED: [(&str, &str); 17] = [
     ("/mesita/v1/jobs/{*id}", "my-blog/swordfish"),
     ("/mesita/v1/archives/projects/{project}", "my-blog"),
     ("/mesita/v1/archives/projects/{project}/releases/{number}", "my-blog/releases/1"),
+    ("/mesita/v1/previews/{project}", "my-blog"),
+    ("/mesita/v1/previews/{project}/{name}", "my-blog/pr-1"),
+    ("/mesita/v1/previews/{project}/{name}/seed", "my-blog/pr-1/seed"),
     ("/mesita/v1/projects/{name}", "my-blog"),
     ("/mesita/v1/projects/{name}/{operation}", "my-blog/stop"),
     ("/mesita/v1/projects/{name}/releases/{number}", "my-blog/releases/1"),
@@ -116,6 +119,8 @@ impl Tenant {
             }),
             path if path.starts_with("/secrets") => json!({ "value": "x" }),
             path if path.starts_with("/v2/apps/my") => json!({ "instances": 0 }),
+            path if path.ends_with("/pr-1") => json!({ "hosts": [], "ttlSeconds": 60 }),
+            path if path.ends_with("/seed") => json!({ "seed": { "volume": "a", "source": "b" } }),
             _ => json!({}),
         };
         let [path, body] = [path.to_owned(), body.to_string()].map(|text| {

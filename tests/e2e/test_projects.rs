@@ -189,6 +189,63 @@ fn a_project_without_volumes_has_checkpoints() -> Result<(), ProjectError> {
     Ok(())
 }
 
+/// An ACL in the kernel's format, which gives the user 1234 all permissions and the owning group none.
+#[cfg(target_os = "linux")]
+fn acl() -> Vec<u8> {
+    let entries =
+        [(1_u16, 7_u16, u32::MAX), (2, 7, 1234), (4, 0, u32::MAX), (16, 7, u32::MAX), (32, 0, u32::MAX)];
+    let mut bytes = 2_u32.to_le_bytes().to_vec();
+    for (tag, permissions, id) in entries {
+        bytes.extend([&tag.to_le_bytes()[..], &permissions.to_le_bytes(), &id.to_le_bytes()].concat());
+    }
+    bytes
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_reset_restores_extended_attributes_and_acls() -> Result<(), ProjectError> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use rustix::fs::{XattrFlags, getxattr, removexattr, setxattr};
+
+    let Some(folder) = crate::harness::needs::is_root().then(ComposeFolder::new).flatten() else {
+        return Ok(());
+    };
+    let web = folder.service("exec sleep 1000", json!({ "volumes": ["data:/data"] }));
+    folder.save(&json!({ "services": { "web": web }, "volumes": { "data": {} } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    // The directory has more entries than one read returns, and the link must not be followed.
+    let fill = "cd /data; mkdir -p a/b; for n in $(busybox seq 200); do echo > a/b/$n; done; busybox ln -s / a/link; \
+                busybox chown -R 70:70 a/b; busybox chmod 2700 a/b";
+    shop.service("web")?.exec(Command::shell(fill))?.check()?;
+    let volume = engine("GET", &format!("/volumes/{}_data", shop.name()), b"").1;
+    let root = std::path::PathBuf::from(volume["Mountpoint"].as_str().expect("a path"));
+    let mut attributes = vec![
+        (root.clone(), "user.empty", Vec::new()),
+        (root.join("a/b"), "system.posix_acl_access", acl()),
+        (root.join("a/b"), "system.posix_acl_default", acl()),
+    ];
+    attributes.extend((1..=200).map(|n| (root.join(format!("a/b/{n}")), "user.checksum", vec![0, n, 0])));
+    for (path, name, value) in &attributes {
+        setxattr(path, *name, value, XattrFlags::empty()).expect("the file system has attributes");
+    }
+    // Docker's archive omits a socket, so its ACL cannot be restored.
+    drop(std::os::unix::net::UnixListener::bind(root.join("s")).expect("a socket"));
+    setxattr(root.join("s"), "system.posix_acl_access", &acl(), XattrFlags::empty()).expect("an ACL");
+
+    let checkpoint = shop.checkpoint()?;
+    removexattr(root.join("a/b/1"), "user.checksum").expect("removed");
+    shop.reset(&checkpoint)?;
+    for (path, name, value) in &attributes {
+        let mut found = [0; 64];
+        let length = getxattr(path, *name, &mut found);
+        assert_eq!(length.map(|length| &found[..length]), Ok(&value[..]), "{name} of {}", path.display());
+    }
+    assert_eq!(root.join("a/b").metadata().expect("a directory").mode() & 0o7777, 0o2770);
+    Ok(())
+}
+
 #[test]
 fn a_project_outlives_the_first_master() -> Result<(), ProjectError> {
     let Some(folder) = ComposeFolder::new() else { return Ok(()) };
@@ -454,6 +511,35 @@ fn a_build_leaves_the_images_of_the_developer_alone_and_uses_its_own_base() -> R
     assert_eq!(project.service("web")?.exec(Command::shell("echo $FROM_BASE"))?.stdout, "new\n");
     assert_eq!([id_of(&base), id_of(&format!("{}-web", folder.name))], [id_of(&folder.name), Value::Null]);
     Ok(())
+}
+
+#[test]
+fn with_build_tests_the_current_source() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    let _images = BuiltImages(format!("{}-web", folder.name));
+    let version_under_test = |version: &str, flags: &[&str]| {
+        let recipe = format!("FROM {}\nENV VERSION={version}", folder.name);
+        let web =
+            json!({ "build": { "dockerfile_inline": recipe }, "command": ["sleep", "1000"], "init": true });
+        folder.save(&json!({ "name": folder.name, "services": { "web": web } }));
+        let test = [
+            "compose.yaml",
+            "--",
+            env!("CARGO_BIN_EXE_mesita"),
+            "exec",
+            "-T",
+            "web",
+            "sh",
+            "-c",
+            "echo $VERSION",
+        ];
+        let output = folder.run(&[&["with"], flags, &test].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+    assert_eq!(version_under_test("1", &[]), "1");
+    assert_eq!(version_under_test("2", &[]), "1");
+    assert_eq!(version_under_test("2", &["--build"]), "2");
 }
 
 #[test]

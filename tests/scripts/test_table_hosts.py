@@ -95,6 +95,16 @@ def test_a_wait_does_not_retry_a_mistake_of_the_check():
         eventually(lambda: {}["role"])
 
 
+def test_only_an_unreachable_registry_excuses_the_warning_about_a_local_image():
+    warning = "warning: the release uses the local image web:latest, which may be outdated, because "
+    unreachable = warning + "connect: network is unreachable\n"
+    expect_warnings(unreachable, [], has_containerd_store=True)
+    with pytest.raises(CheckFailed):
+        expect_warnings(unreachable, [])
+    with pytest.raises(CheckFailed):
+        expect_warnings(warning + "access was denied\n", [], has_containerd_store=True)
+
+
 def test_a_warning_fails():
     with pytest.raises(CheckFailed, match="has no effect"):
         expect_warnings("deployed\nwarning: compose.yaml:3:5: `shedule` has no effect\n", [])

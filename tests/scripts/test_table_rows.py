@@ -23,7 +23,9 @@ class ScriptedProject(Project):
 
     def __init__(self, folder, answers):
         (folder / "client").mkdir()
-        lab = SimpleNamespace(work=folder, addresses={"client": "10.99.0.1"}, run=self.run_on_host)
+        lab = SimpleNamespace(
+            work=folder, addresses={"client": "10.99.0.1"}, run=self.run_on_host, has_containerd_store=False
+        )
         super().__init__(lab, "shop")
         self.answers = {
             pattern: list(answer) if isinstance(answer, list) else [answer]
@@ -251,3 +253,24 @@ def test_a_missing_header_of_the_proxy_protocol_fails_on_three_nodes(check):
             Setting.THREE_NODES,
             {"/dev/tcp": b"twenty-bytes-of-text".hex()},
         )
+
+
+PASSWORDS = {"wonderland": "404", "%61dmin": "400", "/admin": "401"}
+SESSIONS = {"cgi-bin/env": "HTTP_X_AUTH_REQUEST_USER=alice", "write-out": "302"}
+CLIENT_LIMITS = {"/admin": "403", "/login": "404\n" * 5 + "429\n" * 15}
+
+
+@pytest.mark.parametrize(
+    ("anchor", "answers", "message"),
+    [
+        ("require-a-password", PASSWORDS | {"/admin": "404"}, "expected '401'"),
+        ("require-a-password", PASSWORDS | {"%61dmin": "404"}, "expected '400'"),
+        ("oauth2-proxy", SESSIONS | {"write-out": "200"}, "without a session"),
+        ("oauth2-proxy", SESSIONS | {"cgi-bin/env": "HTTP_X_AUTH_REQUEST_USER=alice forged"}, "forged"),
+        ("limit-addresses-and-request-rates", CLIENT_LIMITS | {"/admin": "404"}, "expected '403'"),
+        ("limit-addresses-and-request-rates", CLIENT_LIMITS | {"/login": "404\n" * 20}, "later logins"),
+    ],
+)
+def test_a_rule_that_lets_a_request_through_fails(check, anchor, answers, message):
+    with pytest.raises(CheckFailed, match=message):
+        check(f"guides/ingress-rules#{anchor}", Setting.UP, answers)

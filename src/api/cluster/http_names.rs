@@ -31,3 +31,8 @@ pub const SESSIONS_PATH: &str = "/mesita/v1/sessions";
 pub const CONDITIONS_PATH: &str = "/mesita/v1/conditions";
 /// Path of the endpoint for the cluster's event history.
 pub const EVENTS_PATH: &str = "/mesita/v1/events";
+
+/// The path of the previews API.
+pub const PREVIEWS_PATH: &str = "/mesita/v1/previews";
+/// The request header that names the project that a command acts on. A preview token has access to only that preview.
+pub const PROJECT_HEADER: &str = "mesita-project";

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::http_names::{
-    AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, CONDITIONS_PATH, EVENTS_PATH, SESSIONS_PATH,
+    AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, CONDITIONS_PATH, EVENTS_PATH, PREVIEWS_PATH, SESSIONS_PATH,
 };
 use crate::project_scope::ProjectScope;
 use crate::secrets::SECRETS_PATH;
@@ -160,7 +160,12 @@ fn check_path_of_project(scope: ProjectScope<'_>, method: &str, path: &str) -> R
         ("DELETE", Some(["", _, "volumes", name])) => scope.may_name_resource(name),
         _ if is_below(path, "/v2") => !is_below(path, "/v2/events") && !is_below(path, "/v2/metrics"),
         _ if is_below(path, ARCHIVES_PATH) => method != "DELETE",
-        _ if [SECRETS_PATH, projects::PATH, jobs::PATH].iter().any(|api| is_below(path, api)) => true,
+        _ if [SECRETS_PATH, projects::PATH, jobs::PATH, PREVIEWS_PATH]
+            .iter()
+            .any(|api| is_below(path, api)) =>
+        {
+            true
+        }
         ("POST", _) if ["/api/v1", SESSIONS_PATH].contains(&path) => true,
         _ => {
             is_open_to_all(path)

@@ -32,6 +32,7 @@ pub(crate) mod man;
 pub(crate) mod node;
 mod outages;
 pub(crate) mod plan;
+pub(crate) mod previews;
 pub(crate) mod projects;
 pub(crate) mod ps;
 pub(crate) mod quota;

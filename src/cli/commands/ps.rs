@@ -12,6 +12,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::faults;
 use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::services::names::{short_id, shown_id};
+use mesita_client::services::projects::ProjectClient;
 use mesita_client::services::state::{EndedInstance, Health, Instance, Service};
 use mesita_client::{Exit, Result};
 use mesita_messages::services::ServiceStatus;
@@ -189,6 +190,9 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
     }
     let mut list = services.with_instances().await?;
     apply_conditions(&mut list, target, is_for_people.then(|| global.printer())).await?;
+    if let Some(name) = project.filter(|_| list.is_empty() && !lists_all) {
+        ProjectClient::new(target, name)?.check_access().await?;
+    }
     if list.is_empty() && is_for_people {
         global.printer().note("no services are deployed; run `mesita deploy FILE` to deploy one");
     }

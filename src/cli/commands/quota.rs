@@ -79,14 +79,14 @@ struct RoleQuota {
     consumed: Amounts,
 }
 
-fn number(text: &str) -> Result<f64, &'static str> {
+pub(super) fn number(text: &str) -> Result<f64, &'static str> {
     text.parse()
         .ok()
         .filter(|number: &f64| number.is_finite() && *number >= 0.0)
         .ok_or("expected a number such as 2 or 0.5")
 }
 
-fn mebibytes(text: &str) -> Result<f64, &'static str> {
+pub(super) fn mebibytes(text: &str) -> Result<f64, &'static str> {
     let with_unit = || i64::try_from((u128::from(mesita_api::docker::parse_bytes(text)?) * 1_000) >> 20).ok();
     number(text).or_else(|_| {
         Ok(Scalar::from_milli(with_unit().ok_or("expected a size such as 512M or 16G")?).to_f64())

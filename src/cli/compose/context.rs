@@ -65,6 +65,7 @@ impl Context {
         let mut loaded =
             reader::load(request, &DiskFiles).map_err(|problems| phrases::error(&problems, request))?;
         self.print_general_warnings(&mut loaded.warnings);
+        mesita_project::running_test::confine(&mut loaded.project);
         Ok(loaded)
     }
 

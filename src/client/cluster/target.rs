@@ -97,6 +97,12 @@ impl Target {
         Self { project: project.name.clone(), ..self }
     }
 
+    /// The same cluster, for the project with this name.
+    #[must_use]
+    pub fn for_project(self, name: &str) -> Self {
+        Self { project: Some(name.to_owned()), ..self }
+    }
+
     /// The compose project whose services have short names.
     pub fn project(&self) -> Option<&str> {
         self.project.as_deref()
@@ -225,7 +231,7 @@ impl Target {
             Some(dialer) => HttpClient::through(dialer, &self.base, path, CALL_TIMEOUT),
             None => HttpClient::new(&format!("{}{path}", self.base), CALL_TIMEOUT),
         };
-        Ok(client?.with_token(self.token.clone()))
+        Ok(client?.with_token(self.token.clone()).for_project(self.project.as_deref()))
     }
 
     /// A client of the scheduler API.

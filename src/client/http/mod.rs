@@ -11,6 +11,8 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
+use hyper::header::HeaderValue;
+use hyper::http::request::Builder;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -70,6 +72,7 @@ pub struct HttpClient {
     pub(super) token: Token,
     /// The content type that requests ask for.
     accepted: &'static str,
+    project: Option<HeaderValue>,
 }
 
 /// An HTTP response with any status code.
@@ -181,13 +184,39 @@ impl HttpClient {
             .map_err(|error| ApiError::Unreachable(error.to_string()))?;
         let client = client.build(connector.clone());
         let shown_base = without_passwords(&base);
-        Ok(Self { base, shown_base, timeout, client, connector, token: Token::default(), accepted: JSON })
+        Ok(Self {
+            base,
+            shown_base,
+            timeout,
+            client,
+            connector,
+            token: Token::default(),
+            accepted: JSON,
+            project: None,
+        })
     }
 
     /// Returns this client, configured to authenticate with `token`.
     #[must_use]
     pub fn with_token(self, token: Token) -> Self {
         Self { token, ..self }
+    }
+
+    /// Tells the cluster which project the requests act on. A preview token needs this.
+    #[cfg(feature = "commands")]
+    pub(crate) fn for_project(self, name: Option<&str>) -> Self {
+        Self { project: name.and_then(|name| HeaderValue::from_str(name).ok()), ..self }
+    }
+
+    /// Adds the headers that identify the caller.
+    pub(super) fn identified(&self, mut request: Builder) -> Builder {
+        if let Some(authorization) = self.token.authorization.get() {
+            request = request.header("Authorization", authorization);
+        }
+        if let Some(project) = &self.project {
+            request = request.header(mesita_api::http_names::PROJECT_HEADER, project);
+        }
+        request
     }
 
     /// Sends a GET request.
@@ -314,10 +343,7 @@ impl HttpClient {
         stream_id: Option<&str>,
     ) -> Result<Response<Incoming>, ApiError> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
-        request = request.header("Accept", self.accepted).header(FORWARD, "yes");
-        if let Some(authorization) = self.token.authorization.get() {
-            request = request.header("Authorization", authorization);
-        }
+        request = self.identified(request).header("Accept", self.accepted).header(FORWARD, "yes");
         let (kind, body) = body.map_or((None, Bytes::new()), |(kind, body)| (Some(kind), body));
         if let Some(kind) = kind {
             request = request.header("Content-Type", kind);

@@ -16,6 +16,7 @@ pub mod lookup;
 pub mod names;
 pub mod operations;
 pub mod outage;
+pub mod previews;
 pub mod primaries;
 pub mod projects;
 pub mod remote_task;

@@ -62,6 +62,14 @@ impl ProjectClient {
         Ok(if_served(self.services.get(PATH).await)?.is_some())
     }
 
+    /// Checks that the token covers the project, whether or not the project exists.
+    ///
+    /// # Errors
+    /// The token belongs to another project, or the cluster does not respond.
+    pub async fn check_access(&self) -> Result<()> {
+        if_served(self.services.get(&self.path).await).map(drop)
+    }
+
     /// The state of the project. `None` if the cluster does not have it.
     ///
     /// # Errors

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::marathon::App;
+use serde_json::{Value, json};
+
 use super::{Options, apps};
 use crate::reader::tests::read;
 
@@ -43,5 +46,75 @@ fn a_wrong_rule_says_what_is_expected() {
     ] {
         let problem = labels(keys).expect_err(keys);
         assert!(problem.contains(expected) && problem.contains("x-mesita.ingress"), "{keys}: {problem}");
+    }
+}
+
+const USERS: &str = "bob:$apr1$eogsKWQw$GCERaJPfPn3DA6fRNu0G80";
+
+/// The app of `web`, whose only route has these keys, in a project with a service `My_Auth` and several secrets.
+fn ruled(keys: &str) -> Result<App, String> {
+    let text = format!(
+        "name: shop\nservices: {{web: {{image: x, x-mesita: {{ingress: {{host: a.example, {keys}}}}}}}, My_Auth: {{image: x}}}}\n\
+         secrets: {{local: {{file: users}}, plain: {{file: plain}}, absent: {{file: absent}}, stored: {{external: true, name: shop/users}}}}"
+    );
+    let loaded = read(&[("compose.yaml", &text), ("users", USERS), ("plain", "bob:hunter2")])?;
+    let mapped = apps(&loaded.project, &BTreeMap::new(), &Options { state_directory: "/state".into() });
+    Ok(mapped.map_err(|problems| problems[0].to_string())?.apps.pop().expect("web"))
+}
+
+#[test]
+fn route_rules_become_one_label() {
+    let users = USERS.replace('$', "$$");
+    for (keys, expected) in [
+        ("basic_auth: local", json!({ "basic_auth": { "users": USERS } })),
+        (
+            &format!("basic_auth: {{users: ['{users}'], realm: x}}"),
+            json!({ "basic_auth": { "users": USERS, "realm": "x" } }),
+        ),
+        ("basic_auth: stored", json!({ "basic_auth": { "secret": "stored" } })),
+        ("ip_allow_list: '10.0.0.0/8, ::1'", json!({ "ip_allow_list": ["10.0.0.0/8", "::1"] })),
+        (
+            "forward_auth: 'http://My_Auth:4180/'",
+            json!({ "forward_auth": { "address": "http://my-auth:4180/" } }),
+        ),
+        (
+            "redirect_to: 'https://b.example'",
+            json!({ "redirect_to": { "url": "https://b.example", "status": 308 } }),
+        ),
+        (
+            "rate_limit: {average: 5, period: 1m}",
+            json!({ "rate_limit": { "average": 5, "period_ms": 60_000, "burst": 5 } }),
+        ),
+        ("compress: true, strip_prefix: true", json!({ "compress": ["zstd", "gzip"], "strip_prefix": true })),
+        ("timeout: 2m, max_body_size: 1k", json!({ "timeout_ms": 120_000, "max_body_bytes": 1024 })),
+        (
+            "response_headers: {Server: null, X-A: 1}",
+            json!({ "response_headers": { "Server": "", "X-A": "1" } }),
+        ),
+    ] {
+        let label = &ruled(keys).expect(keys).labels["HAPROXY_0_RULES"];
+        assert_eq!(serde_json::from_str::<Value>(label).expect("JSON"), expected, "{keys}");
+    }
+    assert_eq!(ruled("basic_auth: stored").expect("valid").secrets["stored"].source, "shop/users");
+    assert!(!ruled("compress: false").expect("valid").labels.contains_key("HAPROXY_0_RULES"));
+}
+
+#[test]
+fn a_mistake_in_a_rule_never_leaves_the_route_open() {
+    for (keys, expected) in [
+        ("basic_auth: '${UNSET:-}'", "basic_auth"),
+        ("basic_auth: null", "basic_auth"),
+        ("ip_allow_list: []", "list from 1"),
+        ("forward_auth: {copy_headers: X-A}", "address"),
+        ("basicauth: local", "did you mean"),
+        ("basic_auth: locl", "did you mean"),
+        ("basic_auth: absent", "exists and can be read"),
+        ("basic_auth: plain", "htpasswd -nB"),
+        ("forward_auth: 'http://auth/'", "a service of this project"),
+        ("redirect_to: 'https://a.example'", "redirects to itself"),
+        ("request_headers: {X-A: \"1\\nX-B: 2\"}", "line break"),
+    ] {
+        let problem = ruled(keys).expect_err(keys);
+        assert!(problem.contains(expected) && !problem.contains("hunter2"), "{keys}: {problem}");
     }
 }

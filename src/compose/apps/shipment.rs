@@ -70,11 +70,13 @@ pub fn unpublished_images(project: &Project) -> BTreeSet<String> {
 /// the store must contain, by these names.
 pub fn take_secrets_from_store(project: &mut Project) -> BTreeMap<String, FileContent> {
     let mounted = project.services.values().flat_map(|service| &service.secrets);
-    let mounted: BTreeSet<&str> = mounted.map(|mount| mount.source.as_str()).collect();
+    let routes = project.services.values().flat_map(|service| &service.ingress);
+    let mut used: BTreeSet<&str> = mounted.map(|mount| mount.source.as_str()).collect();
+    used.extend(routes.filter_map(|route| route.rules.secret_key()));
     let mut contents = BTreeMap::new();
     for (key, secret) in &mut project.secrets {
         let is_stored = matches!(secret.content, FileContent::Stored(_));
-        if mounted.contains(key.as_str()) && !is_stored {
+        if used.contains(key.as_str()) && !is_stored {
             let name = format!("{}/{key}", project.name);
             let content = std::mem::replace(&mut secret.content, FileContent::Stored(name.clone()));
             contents.insert(name, content);

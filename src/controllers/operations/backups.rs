@@ -131,9 +131,7 @@ pub(super) fn owning_volume(backup: &Backup) -> &str {
 
 /// All backups, the oldest first. Each is in the record of the volume that the user has named.
 pub fn all_backups(view: &dyn ClusterView) -> Vec<&Backup> {
-    let mut all: Vec<&Backup> = view.records().volumes.values().flat_map(|record| &record.backups).collect();
-    all.sort_by_key(|backup| backup.number);
-    all
+    view.records().backups()
 }
 
 /// The backup with a number, or else the last one that was made of a volume while it was current.
@@ -163,9 +161,7 @@ pub(super) fn numbered_backup(view: &dyn ClusterView, number: u64) -> Result<&Ba
 
 /// The last backup that was made of the current copy of a volume.
 pub fn last_backup<'a>(view: &'a dyn ClusterView, volume: &str) -> Option<&'a Backup> {
-    all_backups(view)
-        .into_iter()
-        .rfind(|backup| !backup.is_of_old_copy && backup.volumes.iter().any(|name| name == volume))
+    view.records().latest_backup(volume)
 }
 
 /// Records the outcome of a backup that has ended, and removes those that its schedule no longer keeps.

@@ -150,6 +150,25 @@ impl Records {
         self.transfers.values().filter(|transfer| transfer.phase.is_open())
     }
 
+    /// The open transfers and the last ones that have ended, the oldest first.
+    pub fn transfers(&self) -> impl DoubleEndedIterator<Item = &Transfer> {
+        self.transfers.values()
+    }
+
+    /// The backups of all volumes, the oldest first.
+    pub(super) fn backups(&self) -> Vec<&Backup> {
+        let mut all: Vec<&Backup> = self.volumes.values().flat_map(|record| &record.backups).collect();
+        all.sort_by_key(|backup| backup.number);
+        all
+    }
+
+    /// The last backup that was made of the current copy of a volume.
+    #[must_use]
+    pub fn latest_backup(&self, volume: &str) -> Option<&Backup> {
+        let is_of_volume = |backup: &&Backup| backup.volumes.iter().any(|name| name == volume);
+        self.backups().into_iter().filter(is_of_volume).rfind(|backup| !backup.is_of_old_copy)
+    }
+
     /// The numbers of the joint transfers to which one belongs. `None` if it goes alone.
     pub(super) fn joint_numbers(&self, number: u64) -> Option<&[u64]> {
         self.joint.values().map(Vec::as_slice).find(|numbers| numbers.contains(&number))

@@ -16,8 +16,8 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ServiceAction;
 use mesita_definitions::AppSpec;
 use mesita_definitions::routes::{
-    REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, is_http_proxy,
-    route_rank,
+    REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, bypass_warnings,
+    is_http_proxy, route_rank,
 };
 use mesita_state::Operation;
 
@@ -69,10 +69,14 @@ impl ReleaseDraft<'_> {
         for problem in &requested.problems {
             let problem = format!("{} has {problem}", name_of(app));
             // Another proxy may understand the label.
-            if self.is_redefined(app) && proxy.is_none() {
+            if self.is_redefined(app) && (proxy.is_none() || requested.has_invalid_rules) {
                 return Err(MarathonError::BadRequest(problem));
             }
             self.warnings.push(problem);
+        }
+        // On a laptop, ports are published on the loopback address.
+        if self.view.nodes().have_names() {
+            self.warnings.extend(bypass_warnings(app, name_of(app)));
         }
         // Only each node knows where its ingress listens. That of a laptop takes other ports by itself.
         let has_own_route = requested.routes().any(|(one, _)| matches!(one.port, BackendPort::Number(_)));

@@ -52,7 +52,7 @@ pub fn decide_tag<'a>(
 #[must_use]
 pub fn kept_image_warning(known: &ReleaseImage, lookup: &Result<String, RegistryFailure>) -> Option<String> {
     let name = &known.name;
-    let update = "to update it, run `mesita deploy --pull always`";
+    let update = "to update it, deploy it again with `--pull always`";
     match (lookup, &known.digest) {
         (Ok(digest), Some(own)) if digest == own => None,
         (Ok(digest), Some(own)) => {

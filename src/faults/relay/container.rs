@@ -9,6 +9,7 @@ use mesita_docker::containerizer::remove_own_container;
 use mesita_docker::engine::{EngineError, find_image, import_program};
 use tokio::task::JoinSet;
 
+use super::protocol::ATTRIBUTES_ROOT;
 use super::{Relay, RelayError};
 use crate::core::plan::Container;
 
@@ -92,6 +93,20 @@ impl RelayLauncher {
         let cap_add = list("DAC_OVERRIDE");
         let host = HostConfig { network_mode: text("none"), binds, cap_add, ..HostConfig::default() };
         self.launch(volume, host, drop).await
+    }
+
+    /// Starts a relay that reads and sets the extended attributes in volumes.
+    pub(super) async fn start_for_attributes(&self, volumes: &[String]) -> Result<Relay, RelayError> {
+        let binds = volumes.iter().map(|volume| format!("{volume}:{ATTRIBUTES_ROOT}/{volume}"));
+        // Without FSETID, setting an ACL clears the file's setgid bit.
+        let capabilities = ["DAC_OVERRIDE", "FOWNER", "FSETID"].map(str::to_owned);
+        let host = HostConfig {
+            network_mode: text("none"),
+            binds: Some(binds.collect()),
+            cap_add: Some(capabilities.into()),
+            ..HostConfig::default()
+        };
+        self.launch(&volumes.join(","), host, drop).await
     }
 
     async fn launch(

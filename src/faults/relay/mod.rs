@@ -9,16 +9,18 @@
 //!   exits. The relay program then exits, the kernel removes the device and its routes, and Docker removes the
 //!   container.
 //! - **An embedded program** (`program.rs`), because an image registry may not be available. It uses neither the
-//!   standard library nor a C library, so it is static with every toolchain and only 4 kB in size. It makes no
+//!   standard library nor a C library, so it is static with every toolchain and only a few kB in size. It makes no
 //!   decisions, so all logic can be unit tested.
 //! - **No Compose labels**, so that no command mistakes a relay for one of the project's containers.
 
 mod address;
+mod attributes;
 mod container;
 mod protocol;
 mod stream;
 
 pub use address::AddressRelays;
+pub use attributes::{AttributeError, VolumeAttributes};
 pub(crate) use container::{RELAY_LABEL, RelayLauncher};
 pub(crate) use stream::Relay;
 

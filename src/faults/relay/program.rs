@@ -4,11 +4,13 @@
 //! that device and two netlink sockets on the other. It exits when its input is closed.
 //!
 //! If its container has a `/proxy` socket, it only sends sockets from its network namespace there (`address`). If the
-//! container has a `/volume` directory, it only fills that directory.
+//! container has a `/volume` directory, it only fills that directory. If it has an `/attributes` directory, it only
+//! reads and sets extended attributes (`program_attributes`).
 
 #![no_std]
 #![no_main]
 
+mod program_attributes;
 mod protocol;
 
 use core::arch::{asm, global_asm};
@@ -44,6 +46,10 @@ mod number {
     pub const EXIT: usize = 60;
     pub const OPENAT: usize = 257;
     pub const PPOLL: usize = 271;
+    pub const GETDENTS64: usize = 217;
+    pub const LSETXATTR: usize = 189;
+    pub const LGETXATTR: usize = 192;
+    pub const LLISTXATTR: usize = 195;
 }
 
 #[cfg(target_arch = "aarch64")]
@@ -58,6 +64,10 @@ mod number {
     pub const EXIT: usize = 93;
     pub const OPENAT: usize = 56;
     pub const PPOLL: usize = 73;
+    pub const GETDENTS64: usize = 61;
+    pub const LSETXATTR: usize = 6;
+    pub const LGETXATTR: usize = 9;
+    pub const LLISTXATTR: usize = 12;
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -94,6 +104,7 @@ extern "C" fn run() -> ! {
     const NETLINK_SOCK_DIAG: usize = 4;
     lend_sockets();
     fill_volume();
+    program_attributes::serve();
     let route = netlink_socket(NETLINK_ROUTE);
     let sock_diag = netlink_socket(NETLINK_SOCK_DIAG);
     let (tun, device) = create_tun(route);
@@ -303,7 +314,7 @@ fn exit(code: usize) -> ! {
     }
 }
 
-/// Makes a system call, again if a signal interrupts it. The error is `errno`.
+/// Makes a system call, again if a signal interrupts it. Its fifth argument is 0. The error is `errno`.
 ///
 /// # Safety
 /// Pointers among the arguments must be valid for that call.
@@ -314,10 +325,10 @@ unsafe fn system_call(number: usize, [a, b, c, d]: [usize; 4]) -> Result<usize, 
         unsafe {
             #[cfg(target_arch = "x86_64")]
             asm!("syscall", inlateout("rax") number => result, in("rdi") a, in("rsi") b, in("rdx") c, in("r10") d,
-                lateout("rcx") _, lateout("r11") _, options(nostack));
+                in("r8") 0_usize, lateout("rcx") _, lateout("r11") _, options(nostack));
             #[cfg(target_arch = "aarch64")]
             asm!("svc 0", in("x8") number, inlateout("x0") a => result, in("x1") b, in("x2") c, in("x3") d,
-                options(nostack));
+                in("x4") 0_usize, options(nostack));
         }
         match (result < 0, result.unsigned_abs()) {
             (true, EINTR) => {}

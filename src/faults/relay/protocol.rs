@@ -21,6 +21,13 @@ pub(crate) const ANSWER: u8 = 4;
 pub(crate) const DONE: u8 = 5;
 /// The last frame of a relay that cannot go on: `errno` as one byte, and what has failed as text.
 pub(crate) const FAILURE: u8 = 6;
+/// Asks for the extended attributes below [`ATTRIBUTES_ROOT`]. The answer is a sequence of [`SET_ATTRIBUTE`] frames.
+pub(crate) const LIST_ATTRIBUTES: u8 = 7;
+/// Sets an extended attribute: the path, a zero, the name, a zero, and the value. Checkpoints store these frames.
+pub(crate) const SET_ATTRIBUTE: u8 = 8;
+
+/// The directory with the volumes whose extended attributes a relay reads and sets.
+pub(crate) const ATTRIBUTES_ROOT: &str = "/attributes";
 
 /// The header of a frame whose body has at most 65,535 bytes.
 pub(crate) const fn header(kind: u8, body_bytes: usize) -> [u8; HEADER_BYTES] {

@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 
 use super::RelayError;
 use super::protocol::{
-    ANSWER, DONE, FAILURE, HEADER_BYTES, PACKET, ROUTE, SOCK_DIAG, SYNC, header, parse_header,
+    ANSWER, DONE, FAILURE, HEADER_BYTES, LIST_ATTRIBUTES, PACKET, ROUTE, SET_ATTRIBUTE, SOCK_DIAG, SYNC,
+    header, parse_header,
 };
 use crate::core::connections::{Connection, connections, list_connections};
 use crate::core::netlink::{self, RouteChange};
@@ -29,6 +30,7 @@ const MAX_BACKLOG_BYTES: usize = 64 << 20;
 /// Frames that are written at once.
 const BATCH_FRAMES: usize = 64;
 const ENOENT: i32 = 2;
+const EINVAL: i32 = 22;
 
 type Answer = Result<Vec<u8>, RelayError>;
 
@@ -216,6 +218,32 @@ impl Relay {
             found.extend(connections(&answer));
         }
         Ok(found)
+    }
+
+    /// Returns the frames that set the extended attributes of the relay's volumes.
+    pub(super) async fn list_attributes(&mut self) -> Answer {
+        self.sink.send(LIST_ATTRIBUTES, &[]);
+        // The time depends on the number of files, so the caller limits it.
+        self.answers.recv().await.ok_or(RelayError::Ended)?
+    }
+
+    /// Sends the frames that [`Relay::list_attributes`] has returned.
+    pub(super) async fn set_attributes(&mut self, mut frames: &[u8]) -> Result<(), RelayError> {
+        let mut count = 0;
+        while !frames.is_empty() {
+            let Some((SET_ATTRIBUTE, body)) = take_frame(&mut frames) else {
+                return Err(RelayError::Kernel {
+                    action: "read the saved attributes".to_owned(),
+                    errno: EINVAL,
+                });
+            };
+            self.sink.send(SET_ATTRIBUTE, body);
+            count += 1;
+        }
+        for _ in 0..count {
+            self.answer().await?;
+        }
+        Ok(())
     }
 
     fn request(&mut self, action: Action, kind: u8, bodies: &[Vec<u8>]) {

@@ -30,7 +30,8 @@ use crate::core::plan::{ACME_CERTIFICATES, AppRoutes, Inputs, OWN_CERTIFICATES, 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Shortest time between two plans, which bounds their cost in a busy cluster.
 const MIN_PLAN_INTERVAL: Duration = Duration::from_millis(20);
-/// Time that a new leader waits for the keys of the certificates. Meanwhile, nodes use what the former leader said.
+/// Time that a new leader waits for the keys of certificates and password files. Meanwhile, nodes
+/// use what the former leader said.
 const KEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pauses between two orders for the same host: the first, its factor, and the longest. Let's Encrypt allows five
 /// failures in an hour.
@@ -131,9 +132,9 @@ impl Controller {
         let mut orders: FuturesUnordered<Order> = FuturesUnordered::new();
         loop {
             changes.borrow_and_update();
-            let Plan { state, orders: due, obsolete, .. } = self.plan();
-            let challenges = pending.borrow_and_update().clone();
-            self.store.cluster.publish(Arc::new(IngressState { challenges, ..state }));
+            let Plan { mut state, orders: due, obsolete, .. } = self.plan();
+            state.challenges.extend(pending.borrow_and_update().clone());
+            self.store.cluster.publish(Arc::new(state));
             if let Some(acme) = &acme {
                 self.start_orders(acme, due, &mut orders);
                 renewals.ask(acme, &self.certificates.usable);
@@ -154,11 +155,12 @@ impl Controller {
         }
     }
 
-    async fn wait_for_keys(&mut self) {
+    async fn wait_for_keys(&self) {
         let deadline = Instant::now() + KEY_TIMEOUT;
         loop {
-            self.certificates.update(self.store.cluster.state().secrets(), &self.store);
-            if self.certificates.locked.is_empty() || Instant::now() >= deadline {
+            let state = self.store.cluster.state();
+            let has_keys = state.secrets().iter().all(|secret| self.store.keys.get(&secret.key_id).is_some());
+            if has_keys || Instant::now() >= deadline {
                 return;
             }
             tokio::time::sleep(MIN_PLAN_INTERVAL).await;
@@ -171,13 +173,14 @@ impl Controller {
         self.routes.update(&state);
         self.certificates.update(state.secrets(), &self.store);
         let now: Timestamp = self.clock.now().wall;
-        let mut plan = self.routes.plan(Inputs {
+        let inputs = Inputs {
             certificates: &self.certificates.usable,
             acme: self.config.acme.as_ref().map(|acme| acme.directory.as_str()),
             has_local_names: self.config.has_local_names,
             has_default_ports: self.config.http.iter().chain(&self.config.https).any(is_default),
             now,
-        });
+        };
+        let mut plan = self.routes.plan(inputs, &|name| self.store.open(state.secrets().get(name)?));
         plan.problems.extend(self.certificates.problems());
         for problem in plan.problems.difference(&self.problems) {
             tracing::warn!("ingress: {problem}");

@@ -50,12 +50,15 @@ impl<T> Router<T> {
 
     /// The value with the longest path that consists of the first segments of `path`. Also returns that path.
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<(&str, &T)> {
-        let begins = |start: &str| {
-            start.is_empty()
-                || path.strip_prefix(start).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
         // Of two paths that both match, the longer one comes later.
-        let found = self.0.find(host).find_map(|paths| paths.iter().rfind(|(start, _)| begins(start)));
+        let found =
+            self.0.find(host).find_map(|paths| paths.iter().rfind(|(start, _)| has_prefix(path, start)));
         found.map(|(start, value)| (start.as_str(), value))
     }
+}
+
+/// Whether `prefix` consists of the first segments of `path`.
+pub(crate) fn has_prefix(path: &str, prefix: &str) -> bool {
+    prefix.is_empty()
+        || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -3,15 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use mesita_api::ingress::labels::{Backend, BackendPort};
 use mesita_api::ingress::{Certificate, IngressState, Route};
 use mesita_base::time::Timestamp;
-use mesita_definitions::routes::{RequestedRoutes, RouteRank, is_http_proxy, route_rank};
+use mesita_definitions::routes::{RequestedRoutes, RequestedRules, RouteRank, is_http_proxy, route_rank};
 use mesita_definitions::{AppSpec, ids};
 use mesita_state::{AppEntry, AppVersion, State};
 
 use super::certificate::ServerCertificate;
+use super::published::RulePublisher;
 
 /// The folder of the secrets in which operators store certificates.
 pub(crate) const OWN_CERTIFICATES: &str = "ingress/certificates/";
@@ -38,6 +40,9 @@ struct RouteCandidate {
     route: Route,
     /// What the labels say about redirects.
     redirects: Option<bool>,
+    rules: Option<Arc<RequestedRules>>,
+    /// Whether the app has rules that cannot be applied.
+    is_closed: bool,
 }
 
 /// A certificate among the secrets.
@@ -63,7 +68,7 @@ pub(crate) struct Inputs<'a> {
 /// What all nodes get, and what the leader has to do.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
-    /// It has no challenges.
+    /// It has no ACME challenges.
     pub(crate) state: IngressState,
     /// The hosts for which a certificate must be ordered.
     pub(crate) orders: BTreeSet<String>,
@@ -100,11 +105,15 @@ impl AppRoutes {
         self.state = state.clone();
     }
 
-    pub(crate) fn plan(&self, inputs: Inputs<'_>) -> Plan {
+    /// `secret` returns the value of a secret.
+    pub(crate) fn plan(&self, inputs: Inputs<'_>, secret: &dyn Fn(&str) -> Option<String>) -> Plan {
         let mut plan = Plan::default();
+        let mut publisher = RulePublisher::default();
         let mut used = BTreeSet::new();
         let candidates = self.candidates(inputs, &mut plan.problems);
-        for RouteCandidate { mut route, redirects, .. } in granted(candidates, &mut plan.problems) {
+        for RouteCandidate { mut route, redirects, rules, is_closed, .. } in
+            granted(candidates, &mut plan.problems)
+        {
             let found = best_certificate(&route.host, inputs);
             used.extend(found.map(|(secret, _)| secret));
             let is_current = |(secret, stored): (&String, &StoredCertificate), directory| match is_own(secret)
@@ -123,8 +132,14 @@ impl AppRoutes {
             }
             route.has_https = found.is_some() || acme.is_some();
             route.redirects = redirects.unwrap_or(route.has_https);
+            if is_closed {
+                publisher.close(&mut route);
+            } else if let Some(Err(error)) = rules.map(|rules| publisher.attach(&mut route, &rules, secret)) {
+                plan.problems.insert(format!("the route {}{} is closed: {error}", route.host, route.path));
+            }
             plan.state.routes.push(route);
         }
+        publisher.finish(&mut plan.state);
         plan.add_certificates(&used, inputs);
         if !plan.state.routes.is_empty() {
             self.state.framework_id().unwrap_or_default().clone_into(&mut plan.state.framework_id);
@@ -148,14 +163,20 @@ impl AppRoutes {
             for (time, version) in self.versions_in_use(app, versions) {
                 problems.extend(version.problems.iter().map(|problem| format!("app {app} has {problem}")));
                 for (backend, (host, path)) in version.routes() {
+                    let rules = version.rules_of((host, path)).cloned();
                     if other_proxy.is_some_and(|proxy| leaves_to(proxy, backend, problems)) {
+                        if rules.is_some() {
+                            problems
+                                .insert(format!("the rules of {host}{path} have no effect in another proxy"));
+                        }
                         continue;
                     }
                     let history = versions.range(..=time).rev().map(|(time, version)| (*time, version));
                     let Some(mut rank) = route_rank(history, (host, path)) else { continue };
                     rank.is_leaving |= current != Some(&time);
                     if has_local_names || host != local_name {
-                        let local_name = has_local_names.then(|| local_name.clone());
+                        let is_served = !version.only_redirects(backend);
+                        let local_name = (has_local_names && is_served).then(|| local_name.clone());
                         let (host, path, app) = (host.to_owned(), path.to_owned(), owner.clone());
                         let route = Route { host, path, app, local_name, ..Route::default() };
                         candidates.push(RouteCandidate {
@@ -163,6 +184,8 @@ impl AppRoutes {
                             position: candidates.len(),
                             route,
                             redirects: backend.redirects,
+                            rules,
+                            is_closed: version.has_invalid_rules,
                         });
                     }
                 }

@@ -31,6 +31,18 @@ pub(crate) enum Refusal {
     BadHost,
     #[error("the path must start with a slash and must not contain . or .. segments")]
     BadPath,
+    #[error("the path is an alternative spelling of a protected path")]
+    AmbiguousPath,
+    #[error("a user name and password are required")]
+    Unauthorized,
+    #[error("your IP address is not allowed")]
+    AddressNotAllowed,
+    #[error("too many requests; try again later")]
+    TooManyRequests,
+    #[error("the rules of this route cannot be applied")]
+    RulesUnavailable,
+    #[error("the authentication service is unavailable")]
+    AuthUnavailable,
     #[error("the request body is malformed or incomplete")]
     BadBody,
     #[error("this server does not support CONNECT tunnels")]
@@ -56,12 +68,17 @@ pub(crate) enum Refusal {
 impl Refusal {
     pub(crate) fn status(self) -> StatusCode {
         match self {
-            Self::BadHost | Self::BadPath | Self::BadBody => StatusCode::BAD_REQUEST,
+            Self::BadHost | Self::BadPath | Self::AmbiguousPath | Self::BadBody => StatusCode::BAD_REQUEST,
+            Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::AddressNotAllowed => StatusCode::FORBIDDEN,
+            Self::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
             Self::Connect | Self::TransferCoding => StatusCode::NOT_IMPLEMENTED,
             Self::NoRoute => StatusCode::NOT_FOUND,
             Self::SlowClient => StatusCode::REQUEST_TIMEOUT,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::NoInstance | Self::Overloaded => StatusCode::SERVICE_UNAVAILABLE,
+            Self::NoInstance | Self::Overloaded | Self::RulesUnavailable | Self::AuthUnavailable => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Self::BadGateway => StatusCode::BAD_GATEWAY,
             Self::GatewayTimeout => StatusCode::GATEWAY_TIMEOUT,
         }
@@ -76,7 +93,7 @@ pub(crate) struct Origin {
     forwarded: String,
     is_tls: bool,
     /// Whether it is a load balancer whose headers count.
-    is_trusted: bool,
+    pub(crate) is_trusted: bool,
 }
 
 impl Origin {
@@ -94,10 +111,21 @@ impl Origin {
             || (self.is_trusted && headers.get(X_FORWARDED_PROTO).is_some_and(|proto| proto == "https"))
     }
 
-    /// Tells an instance about the client. `authority` must come from [`check`].
-    pub(crate) fn add_headers(&self, headers: &mut HeaderMap, authority: &HeaderValue) {
+    /// Tells an instance about the client. `authority` must come from [`check`]. `client` is the address behind any trusted
+    /// proxies.
+    pub(crate) fn add_headers(
+        &self,
+        headers: &mut HeaderMap,
+        authority: &HeaderValue,
+        client: Option<IpAddr>,
+    ) {
         if !self.is_trusted {
             remove_all(headers, is_about_client);
+        } else if headers.contains_key(X_FORWARDED_FOR) {
+            // A CDN passes on the X-Real-IP that its client has sent.
+            headers.remove(X_REAL_IP);
+            let client = client.and_then(|client| HeaderValue::try_from(client.to_string()).ok());
+            headers.extend(client.map(|client| (X_REAL_IP, client)));
         }
         let element = [self.forwarded.as_bytes(), authority.as_bytes(), b"\""].concat();
         if let Ok(element) = HeaderValue::try_from(element) {
@@ -160,19 +188,9 @@ pub(crate) fn host_of(authority: &HeaderValue) -> Option<Cow<'_, str>> {
         .then(|| if is_lower { Cow::Borrowed(host) } else { Cow::Owned(host.to_ascii_lowercase()) })
 }
 
-/// Whether some server could read a path as leaving its first segments, as in `/public/../admin`.
-pub(crate) fn has_dot_segment(path: &str) -> bool {
-    if !path.contains(['.', '%']) {
-        return false;
-    }
-    let decoded = path
-        .to_ascii_lowercase()
-        .replace("%2e", ".")
-        .replace("%2f", "/")
-        .replace("%5c", "/")
-        .replace("%3b", ";");
-    // Servlet containers ignore what follows a semicolon.
-    decoded.split(['/', '\\']).any(|segment| matches!(segment.split(';').next(), Some("." | "..")))
+/// The port of an authority that [`host_of`] accepts.
+pub(crate) fn port_of(authority: &str) -> Option<u16> {
+    authority.rsplit_once(':')?.1.parse().ok()
 }
 
 /// The protocol to which a request asks to switch, such as `websocket`. Not HTTP/2, with which the client could send
@@ -223,13 +241,31 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
 }
 
 /// Whether a header says something about the client. Many frameworks take `_` for `-`.
-fn is_about_client(name: &HeaderName) -> bool {
+pub(crate) fn is_about_client(name: &HeaderName) -> bool {
     let name = name.as_str();
     let name = if name.contains('_') { Cow::Owned(name.replace('_', "-")) } else { Cow::Borrowed(name) };
     name == "forwarded" || name == "x-real-ip" || name.starts_with("x-forwarded-")
 }
 
-fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+/// Whether a header is one from which some frameworks and auth services take the method or the URL.
+pub(crate) fn is_about_original(name: &HeaderName) -> bool {
+    ["x-original-method", "x-original-uri", "x-original-url", "x-rewrite-url"]
+        .iter()
+        .any(|one| is_alike(one, name))
+}
+
+/// Removes these headers, and those that a framework would read as the same.
+pub(crate) fn remove_lookalikes(headers: &mut HeaderMap, names: &[HeaderName]) {
+    remove_all(headers, |name| names.iter().any(|one| is_alike(one.as_str(), name)));
+}
+
+/// CGI and its descendants replace all punctuation in a header name with `_`.
+fn is_alike(one: &str, other: &HeaderName) -> bool {
+    let folded = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'_' };
+    one.len() == other.as_str().len() && one.bytes().map(folded).eq(other.as_str().bytes().map(folded))
+}
+
+pub(crate) fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
     let unwanted: Vec<HeaderName> = headers.keys().filter(|name| is_unwanted(name)).cloned().collect();
     for name in unwanted {
         headers.remove(name);
@@ -246,11 +282,14 @@ fn joined<'a>(values: impl Iterator<Item = &'a HeaderValue>, separator: &[u8]) -
     HeaderValue::try_from(values.map(HeaderValue::as_bytes).collect::<Vec<_>>().join(separator)).ok()
 }
 
-fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + use<'a> {
+pub(super) fn tokens<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a str> + use<'a> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)
 }
 
-fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
+pub(super) fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     tokens(headers, name).any(|other| other.eq_ignore_ascii_case(token))
 }

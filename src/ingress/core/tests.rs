@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use super::certificate::{CertificateError, ServerCertificate};
 use super::hosts::Router;
+use super::paths::has_dot_segment;
 use super::plan::{AppRoutes, Inputs, Plan, StoredCertificate, issuer_line};
-use super::request::has_dot_segment;
+use super::published::{self, PublishedRules};
 
 const ACME: &str = "https://acme.example/directory";
 
@@ -28,6 +29,7 @@ struct Cluster {
     state: State,
     routes: AppRoutes,
     certificates: BTreeMap<String, StoredCertificate>,
+    secrets: BTreeMap<String, String>,
     version_ns: i64,
     has_other_ports: bool,
 }
@@ -65,13 +67,14 @@ impl Cluster {
 
     fn plan(&self, acme: Option<&str>, year: u32) -> Plan {
         let now = Timestamp::parse_rfc3339(&format!("{year}-06-01T00:00:00Z")).unwrap();
-        self.routes.plan(Inputs {
+        let inputs = Inputs {
             certificates: &self.certificates,
             acme,
             has_local_names: false,
             has_default_ports: !self.has_other_ports,
             now,
-        })
+        };
+        self.routes.plan(inputs, &|name| self.secrets.get(name).cloned())
     }
 
     fn routes(&self) -> Vec<String> {
@@ -262,4 +265,56 @@ fn dot_segments_are_found_in_every_spelling() {
     for path in ["/a/.well-known", "/a/b..c", "/a/...", "/a/b%2Fc.txt"] {
         assert!(!has_dot_segment(path), "{path}");
     }
+}
+
+#[test]
+fn a_route_is_closed_until_its_password_file_is_usable() {
+    let mut cluster = Cluster::default();
+    let labels = json!({
+        "HAPROXY_0_VHOST": "shop.example", "HAPROXY_0_BACKEND_PORT": "80",
+        "HAPROXY_0_RULES": r#"{"basic_auth":{"secret":"users"}}"#,
+    });
+    let secrets = json!({ "users": { "source": "shop/users" } });
+    cluster.put("/web", &json!({ "id": "/web", "cmd": "serve", "labels": labels, "secrets": secrets }));
+    for (value, expected) in [(None, "is missing"), (Some("ana:plain"), "is invalid")] {
+        cluster.secrets.extend(value.map(|value| ("shop/users".to_owned(), value.to_owned())));
+        let Plan { state, problems, .. } = cluster.plan(None, 2030);
+        assert_eq!(published::read(&state, &state.routes[0]), ("/web", PublishedRules::Closed));
+        assert!(problems.first().unwrap().contains(expected), "{problems:?}");
+    }
+    cluster.secrets.insert("shop/users".to_owned(), "bob:$apr1$eogsKWQw$GCERaJPfPn3DA6fRNu0G80".to_owned());
+    let state = cluster.plan(None, 2030).state;
+    assert!(
+        matches!(published::read(&state, &state.routes[0]).1, PublishedRules::Json(json) if json.contains("$apr1$"))
+    );
+    assert_ne!(state.routes[0].app, "/web", "an earlier version must find no instances");
+    assert!(
+        state.challenges.keys().all(|key| key.parse::<hyper::Uri>().is_err()),
+        "no request can read the hashes"
+    );
+}
+
+#[test]
+fn earlier_versions_serve_no_route_of_an_app_with_a_protected_path() {
+    let mut cluster = Cluster::default();
+    let labels = json!({
+        "HAPROXY_0_VHOST": "shop.example", "HAPROXY_0_BACKEND_PORT": "80",
+        "HAPROXY_1_VHOST": "shop.example", "HAPROXY_1_BACKEND_PORT": "80", "HAPROXY_1_PATH": "/admin",
+        "HAPROXY_1_RULES": r#"{"ip_allow_list":["::1"]}"#,
+    });
+    cluster.deploy("/web", &labels);
+    cluster.deploy("/blog", &json!({ "HAPROXY_0_VHOST": "blog.example", "HAPROXY_0_BACKEND_PORT": "80" }));
+    let state = cluster.plan(None, 2030).state;
+    let root = |host| state.routes.iter().find(|route| route.host == host && route.path.is_empty()).unwrap();
+    assert_ne!(root("shop.example").app, "/web");
+    assert_eq!(published::read(&state, root("shop.example")), ("/web", PublishedRules::None));
+    assert_eq!(root("blog.example").app, "/blog");
+}
+
+#[test]
+fn a_redirecting_host_gets_a_certificate() {
+    let mut cluster = Cluster::default();
+    let rules = r#"{"redirect_to":{"url":"https://shop.example"}}"#;
+    cluster.deploy("/web", &json!({ "HAPROXY_0_VHOST": "www.shop.example", "HAPROXY_0_BACKEND_PORT": "80", "HAPROXY_0_RULES": rules }));
+    assert_eq!(Vec::from_iter(cluster.plan(Some(ACME), 2030).orders), ["www.shop.example"]);
 }

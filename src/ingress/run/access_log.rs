@@ -93,7 +93,7 @@ impl AccessLog {
         let authority = request.uri.authority().map(|authority| authority.as_str().as_bytes());
         let entry = Entry {
             time: self.clock.now().wall.rfc3339_millis(),
-            client: exchange.client.address,
+            client: exchange.client_address.unwrap_or(exchange.client.address),
             scheme: scheme(exchange.client.is_tls),
             protocol: format!("{:?}", request.version),
             method: printable(request.method.as_str().as_bytes()),

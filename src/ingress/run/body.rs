@@ -7,8 +7,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::header::HeaderMap;
 use mesita_base::text::root_cause;
 
+use super::encoder::Encoder;
 use super::instance::{Connection, Instance};
 use super::lock;
 use super::request::Exchange;
@@ -112,6 +114,7 @@ impl Body for RequestBody {
 /// The body of a response to a client. Its request is over when it is dropped.
 pub(super) struct ResponseBody {
     content: Content,
+    compression: Option<Box<Compression>>,
     exchange: Option<Exchange>,
     /// Whether it counts among the responses that wait for their client.
     is_blocked: bool,
@@ -122,6 +125,16 @@ enum Content {
     /// The second value is the connection, until the body is complete.
     OfInstance(Incoming, Option<Lease>),
 }
+
+/// The state of a body that is being compressed.
+struct Compression {
+    /// `None` after the last data.
+    encoder: Option<Encoder>,
+    /// The trailers that follow the last data.
+    trailers: Option<HeaderMap>,
+}
+
+type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
 /// A connection that a request uses.
 struct Lease {
@@ -141,7 +154,7 @@ impl Lease {
 
 impl ResponseBody {
     pub(super) fn own(bytes: Bytes) -> Self {
-        Self { content: Content::Own(bytes), exchange: None, is_blocked: false }
+        Self { content: Content::Own(bytes), compression: None, exchange: None, is_blocked: false }
     }
 
     pub(super) fn of_instance(
@@ -154,7 +167,16 @@ impl ResponseBody {
         if let Some(lease) = lease.take_if(|_| body.is_end_stream()) {
             lease.end();
         }
-        Self { content: Content::OfInstance(body, lease), exchange: None, is_blocked: false }
+        Self {
+            content: Content::OfInstance(body, lease),
+            compression: None,
+            exchange: None,
+            is_blocked: false,
+        }
+    }
+
+    pub(super) fn compress_with(&mut self, encoder: Encoder) {
+        self.compression = Some(Box::new(Compression { encoder: Some(encoder), trailers: None }));
     }
 
     pub(super) fn attach(&mut self, exchange: Exchange) {
@@ -177,48 +199,96 @@ impl ResponseBody {
     }
 }
 
+impl Content {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Polled {
+        let (body, lease) = match self {
+            Self::Own(bytes) => return Poll::Ready(take_frame(bytes).map(Ok)),
+            Self::OfInstance(body, lease) => (body, lease),
+        };
+        let polled = Pin::new(&mut *body).poll_frame(cx);
+        let is_complete = match &polled {
+            Poll::Ready(None) => true,
+            Poll::Ready(Some(Ok(frame))) => frame.is_trailers() || body.is_end_stream(),
+            Poll::Ready(Some(Err(_))) | Poll::Pending => false,
+        };
+        if let Some(lease) = lease.take_if(|_| is_complete) {
+            lease.end();
+        }
+        polled.map_err(Into::into)
+    }
+
+    fn has_ended(&self) -> bool {
+        match self {
+            Self::Own(bytes) => bytes.is_empty(),
+            Self::OfInstance(body, _) => body.is_end_stream(),
+        }
+    }
+}
+
+impl Compression {
+    /// Flushes whenever the instance has nothing more to send, so that a stream is never delayed.
+    fn poll(&mut self, content: &mut Content, cx: &mut Context<'_>) -> Polled {
+        while let Some(encoder) = &mut self.encoder {
+            let output = match content.poll(cx)? {
+                Poll::Pending => {
+                    let output = encoder.flush()?;
+                    if output.is_empty() {
+                        return Poll::Pending;
+                    }
+                    output
+                }
+                Poll::Ready(None) => self.finish(&[])?,
+                Poll::Ready(Some(frame)) => match frame.into_data() {
+                    Ok(data) if content.has_ended() => self.finish(&data)?,
+                    Ok(data) => encoder.write(&data)?,
+                    Err(frame) => {
+                        self.trailers = frame.into_trailers().ok();
+                        self.finish(&[])?
+                    }
+                },
+            };
+            if !output.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(output))));
+            }
+        }
+        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
+    }
+
+    fn finish(&mut self, input: &[u8]) -> std::io::Result<Bytes> {
+        self.encoder.take().map_or_else(|| Ok(Bytes::new()), |encoder| encoder.finish(input))
+    }
+}
+
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let polled = match &mut self.content {
-            Content::Own(bytes) => Poll::Ready(take_frame(bytes).map(Ok)),
-            Content::OfInstance(body, lease) => {
-                let polled = Pin::new(&mut *body).poll_frame(cx);
-                let is_complete = match &polled {
-                    Poll::Ready(None) => true,
-                    Poll::Ready(Some(Ok(frame))) => frame.is_trailers() || body.is_end_stream(),
-                    Poll::Ready(Some(Err(_))) | Poll::Pending => false,
-                };
-                if let Some(lease) = lease.take_if(|_| is_complete) {
-                    lease.end();
-                }
-                polled
-            }
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        let Self { content, compression, .. } = &mut *self;
+        let polled = match compression {
+            Some(compression) => compression.poll(content, cx),
+            None => content.poll(cx),
         };
         self.set_blocked(polled.is_ready());
         let frame = ready!(polled);
         match (&mut self.exchange, &frame) {
             (Some(exchange), Some(Ok(frame))) => exchange.sent_bytes += length(frame),
-            (Some(exchange), Some(Err(error))) => exchange.problem = Some(root_cause(error).to_string()),
+            (Some(exchange), Some(Err(error))) => exchange.problem = Some(root_cause(&**error).to_string()),
             _ => {}
         }
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.content {
-            Content::Own(bytes) => bytes.is_empty(),
-            Content::OfInstance(body, _) => body.is_end_stream(),
+        match &self.compression {
+            Some(compression) => compression.encoder.is_none() && compression.trailers.is_none(),
+            None => self.content.has_ended(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.content {
+            _ if self.compression.is_some() => SizeHint::default(),
             Content::Own(bytes) => exact_size(bytes),
             Content::OfInstance(body, _) => body.size_hint(),
         }

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::http::uri::{Authority, Scheme};
+use hyper::http::uri::{Authority, PathAndQuery, Scheme};
 use hyper::{Request, Response, StatusCode, Uri, Version};
+use mesita_api::config::IngressConfig;
 use mesita_api::replicas::{ROLE_RETRY_INTERVAL, ROLE_TIMEOUT};
 use mesita_base::text::root_cause;
 use tokio::time::timeout;
@@ -38,6 +39,10 @@ pub(super) struct Forwarding<'a> {
     authority: HeaderValue,
     upgrade: Option<HeaderValue>,
     destination: Arc<Destination>,
+    /// Replaces the path and query in `head`, which still select the route.
+    target: Option<PathAndQuery>,
+    response_timeout: Duration,
+    max_body_bytes: Option<u64>,
 }
 
 /// Why an attempt gave no response.
@@ -60,13 +65,50 @@ impl<'a> Forwarding<'a> {
     ) -> Self {
         let upgrade = rules::upgrade_of(&head);
         rules::clean(&mut head.headers);
-        exchange.client.origin.add_headers(&mut head.headers, &authority);
-        Self { exchange, head, authority, upgrade, destination }
+        if !destination.untrusted_headers.is_empty() {
+            rules::remove_lookalikes(&mut head.headers, &destination.untrusted_headers);
+        }
+        exchange.client.origin.add_headers(&mut head.headers, &authority, exchange.client_address);
+        let IngressConfig { response_timeout, max_body_bytes, .. } = exchange.client.shared.config;
+        Self {
+            exchange,
+            head,
+            authority,
+            upgrade,
+            destination,
+            target: None,
+            response_timeout,
+            max_body_bytes,
+        }
+    }
+
+    /// Replaces the node's limits with those that a route specifies.
+    pub(super) fn set_limits(&mut self, response_timeout: Option<Duration>, max_body_bytes: Option<u64>) {
+        self.response_timeout = response_timeout.unwrap_or(self.response_timeout);
+        self.max_body_bytes = max_body_bytes.or(self.max_body_bytes);
+    }
+
+    /// Sets the path and query that the instance receives.
+    pub(super) fn set_target(&mut self, target: PathAndQuery) {
+        self.target = Some(target);
+    }
+
+    /// The headers that the instance receives.
+    pub(super) fn headers(&mut self) -> &mut HeaderMap {
+        &mut self.head.headers
     }
 
     pub(super) async fn run(mut self, body: Incoming) -> Result<Response<ResponseBody>, Refusal> {
+        let body = self.prepare(body).await?;
+        self.send(body).await
+    }
+
+    pub(super) async fn run_without_body(mut self) -> Result<Response<ResponseBody>, Refusal> {
+        self.send(RequestBody::Whole(bytes::Bytes::new())).await
+    }
+
+    async fn send(&mut self, mut body: RequestBody) -> Result<Response<ResponseBody>, Refusal> {
         let shared = Arc::clone(&self.exchange.client.shared);
-        let mut body = self.prepare(&shared, body).await?;
         while self.destination.awaits_primary && self.exchange.started.elapsed() < ROLE_TIMEOUT {
             Box::pin(tokio::time::sleep(ROLE_RETRY_INTERVAL)).await;
             self.find_route_again(&shared);
@@ -96,24 +138,25 @@ impl<'a> Forwarding<'a> {
         let (table, host) = (shared.table(), rules::host_of(&self.authority).unwrap_or_default());
         if let Some((_, found)) = table.router.find(&host, self.head.uri.path())
             && found.counters.app == self.destination.counters.app
+            && found.path == self.destination.path
         {
             self.destination = Arc::clone(found);
         }
     }
 
     /// Reads the short body of an idempotent request. All others are streamed.
-    async fn prepare(&mut self, shared: &Shared, body: Incoming) -> Result<RequestBody, Refusal> {
+    async fn prepare(&mut self, body: Incoming) -> Result<RequestBody, Refusal> {
         if body.is_end_stream() {
             return Ok(RequestBody::Whole(bytes::Bytes::new()));
         }
-        let (length, limit) = (body.size_hint().exact(), shared.config.max_body_bytes);
+        let (length, limit) = (body.size_hint().exact(), self.max_body_bytes);
         if length.zip(limit).is_some_and(|(length, limit)| length > limit) {
             return Err(Refusal::TooLarge);
         }
         if !self.head.method.is_idempotent() || length.is_none_or(|length| length > MAX_KEPT_BODY_BYTES) {
             return Ok(RequestBody::streamed(body, limit));
         }
-        let whole = timeout(shared.limits.body_timeout, Box::pin(body.collect())).await;
+        let whole = timeout(self.exchange.client.shared.limits.body_timeout, Box::pin(body.collect())).await;
         Ok(RequestBody::Whole(
             whole.map_err(|_| Refusal::SlowClient)?.map_err(|_| Refusal::BadBody)?.to_bytes(),
         ))
@@ -146,7 +189,7 @@ impl<'a> Forwarding<'a> {
         let sent = tokio::select! {
             biased;
             sent = connection.send(request) => sent,
-            refusal = watch(shared, instance, upload.as_deref(), may_leave) => return Err(match refusal {
+            refusal = watch(shared, instance, upload.as_deref(), may_leave, self.response_timeout) => return Err(match refusal {
                 Some(refusal) => Failure::Final(refusal),
                 None => self.failure(&std::io::Error::other("its host is not responding"), copy, false),
             }),
@@ -178,7 +221,7 @@ impl<'a> Forwarding<'a> {
     fn request(&self, is_http2: bool, body: RequestBody) -> Result<Request<RequestBody>, Refusal> {
         let mut headers = self.head.headers.clone();
         let mut target = hyper::http::uri::Parts::default();
-        target.path_and_query = self.head.uri.path_and_query().cloned();
+        target.path_and_query = self.target.as_ref().or_else(|| self.head.uri.path_and_query()).cloned();
         if is_http2 {
             headers.remove(header::HOST);
             target.scheme = Some(Scheme::HTTP);
@@ -232,6 +275,7 @@ async fn watch(
     instance: &Arc<Instance>,
     upload: Option<&Upload>,
     may_leave: bool,
+    response_timeout: Duration,
 ) -> Option<Refusal> {
     let limits = &shared.limits;
     let (mut quiet, mut seen) = (Duration::ZERO, 0);
@@ -248,7 +292,7 @@ async fn watch(
             if quiet >= limits.body_timeout {
                 return Some(Refusal::SlowClient);
             }
-        } else if quiet >= shared.config.response_timeout {
+        } else if quiet >= response_timeout {
             return Some(Refusal::GatewayTimeout);
         } else if may_leave && instance.is_cut_off(&shared.network, limits.connect_timeout) {
             return None;

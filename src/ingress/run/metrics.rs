@@ -41,8 +41,19 @@ pub(super) struct AppCounters {
     pub(super) app: String,
     pub(super) retries: Counter,
     in_progress: AtomicU64,
+    /// Those of them that are waiting for a password check.
+    unauthenticated: AtomicU64,
     by_class: [Counter; CLASSES.len()],
     by_duration: [Counter; DURATION_BOUNDS.len()],
+}
+
+/// A request that is waiting for a password check.
+pub(super) struct PasswordWait<'a>(&'a AtomicU64);
+
+impl Drop for PasswordWait<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// The metrics of an ingress at one moment.
@@ -85,9 +96,21 @@ impl AppCounters {
         Arc::new(Self { app: app.to_owned(), ..Self::default() })
     }
 
-    /// Counts a request as in progress. Returns how many are.
-    pub(super) fn begin(&self) -> u64 {
-        self.in_progress.fetch_add(1, Ordering::Relaxed) + 1
+    /// Counts a request as in progress.
+    pub(super) fn begin(&self) {
+        self.in_progress.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Excludes a request from [`Self::load`] until the result is dropped, so that a flood of wrong passwords does not
+    /// lock out the users who are logged in.
+    pub(super) fn wait_for_password(&self) -> PasswordWait<'_> {
+        self.unauthenticated.fetch_add(1, Ordering::Relaxed);
+        PasswordWait(&self.unauthenticated)
+    }
+
+    /// The number of requests that occupy the app.
+    pub(super) fn load(&self) -> u64 {
+        self.in_progress.load(Ordering::Relaxed).saturating_sub(self.unauthenticated.load(Ordering::Relaxed))
     }
 
     pub(super) fn end(&self, status: u16, duration: Duration) {

@@ -3,11 +3,17 @@
 mod access_log;
 mod body;
 mod client;
+mod encoder;
 mod forward;
+mod forward_auth;
 mod instance;
 mod listeners;
 mod metrics;
+mod password_checks;
+mod policy;
+mod rate_limit;
 mod request;
+mod ruled;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,12 +29,13 @@ use mesita_api::discovery::DirectoryChange;
 use mesita_api::interfaces::TaskNetwork;
 use mesita_base::connections::{ConnectionLimits, Connections};
 use mesita_os::host;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 
 use self::access_log::AccessLog;
 pub use self::listeners::{Listeners, NewListeners};
 use self::metrics::Counters;
 pub use self::metrics::IngressMetrics;
+use self::password_checks::PasswordChecks;
 use self::table::{Table, TableBuilder};
 
 /// The connections of clients may use one in this many file descriptors of the process. Those to instances need about
@@ -50,6 +57,9 @@ struct Shared {
     connections: Arc<Connections>,
     counters: Counters,
     access_log: Option<AccessLog>,
+    password_checks: PasswordChecks,
+    /// Limits the responses that are compressed concurrently.
+    encoders: Arc<Semaphore>,
     /// The port in redirects.
     https_port: AtomicU16,
 }
@@ -101,6 +111,8 @@ impl Ingress {
             connections: Connections::new("ingress", ConnectionLimits { total, per_client }),
             counters: Counters::default(),
             access_log: config.access_log.clone().map(AccessLog::new),
+            password_checks: PasswordChecks::default(),
+            encoders: Arc::new(Semaphore::new(encoder::MAX_ENCODERS)),
             https_port: AtomicU16::new(config.https.map_or(HTTPS_PORT, |listen| listen.address.port())),
             config,
         };

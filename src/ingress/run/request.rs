@@ -1,5 +1,6 @@
 //! Handles one request: finds its route and forwards it, unless the ingress can respond itself.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -20,7 +21,10 @@ use super::forward::Forwarding;
 use super::instance::Instance;
 use super::lock;
 use super::metrics::AppCounters;
+use super::policy::Policy;
+use super::ruled::RuledRequest;
 use super::table::Destination;
+use crate::core::client_address::behind_proxy;
 use crate::core::request::{self as rules, Refusal};
 
 /// Where an ACME server asks for the answer to a challenge (RFC 8555, section 8.3).
@@ -31,6 +35,8 @@ const CLIENT_CLOSED: u16 = 499;
 /// A request in progress. When it is dropped, it appears in the metrics and in the access log.
 pub(super) struct Exchange {
     pub(super) client: Arc<Client>,
+    /// The address behind any trusted proxies. `None` if they have reported a malformed one.
+    pub(super) client_address: Option<IpAddr>,
     pub(super) started: Instant,
     /// `None` if there is no access log.
     line: Option<Box<RequestLine>>,
@@ -57,15 +63,21 @@ pub(super) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> R
     let (version, upgrade) = (head.version, head.extensions.remove::<OnUpgrade>());
     let outcome = match decide(&mut exchange, &head) {
         Ok(Decision::Answer(response)) => Ok(response.map(ResponseBody::own)),
-        Ok(Decision::Forward(destination, authority)) => {
-            Forwarding::new(&mut exchange, head, authority, destination).run(body).await
-        }
+        Ok(Decision::Forward(destination, authority)) => match destination.policy.clone() {
+            Policy::Open => match exchange.check_load() {
+                Ok(()) => Forwarding::new(&mut exchange, head, authority, destination).run(body).await,
+                Err(refusal) => Err(refusal),
+            },
+            Policy::Closed => Err(Refusal::RulesUnavailable),
+            Policy::Ruled(state) => {
+                let request = RuledRequest { exchange: &mut exchange, destination, state, authority };
+                // The box keeps the future of routes without rules small.
+                Ok(Box::pin(request.answer(head, body)).await)
+            }
+        },
         Err(refusal) => Err(refusal),
     };
-    let mut response = outcome.unwrap_or_else(|refusal| {
-        exchange.problem.get_or_insert_with(|| refusal.to_string());
-        text(refusal.status(), format!("{refusal}\n")).map(ResponseBody::own)
-    });
+    let mut response = outcome.unwrap_or_else(|refusal| exchange.refuse(refusal));
     exchange.status = response.status().as_u16();
     if let Some(upgrade) = upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
         let (client, of_instance) = (Arc::clone(&exchange.client), hyper::upgrade::on(&mut response));
@@ -90,17 +102,12 @@ fn decide(exchange: &mut Exchange, head: &Parts) -> Result<Decision, Refusal> {
     {
         return Ok(Decision::Answer(text(StatusCode::OK, answer.clone())));
     }
-    let (start, destination) = table.router.find(&host, path).ok_or(Refusal::NoRoute)?;
-    let in_progress = destination.counters.begin();
+    let destination = table.router.find(&host, path).ok_or(Refusal::NoRoute)?.1;
+    destination.counters.begin();
     exchange.app = Some(Arc::clone(&destination.counters));
-    if !start.is_empty() && rules::has_dot_segment(path) {
-        return Err(Refusal::BadPath);
-    }
+    table.check_path(&host, path, destination)?;
     if destination.redirects && !client.origin.is_secure(&head.headers) {
         return redirect(&host, client.shared.https_port.load(Relaxed), head).map(Decision::Answer);
-    }
-    if in_progress > client.shared.limits.requests_per_app {
-        return Err(Refusal::Overloaded);
     }
     Ok(Decision::Forward(Arc::clone(destination), authority))
 }
@@ -116,7 +123,7 @@ fn redirect(host: &str, port: u16, head: &Parts) -> Result<Response<Bytes>, Refu
     Ok(response)
 }
 
-fn text(status: StatusCode, text: String) -> Response<Bytes> {
+pub(super) fn text(status: StatusCode, text: String) -> Response<Bytes> {
     let mut response = Response::new(Bytes::from(text));
     *response.status_mut() = status;
     response
@@ -143,7 +150,12 @@ async fn tunnel(mut exchange: Exchange, client: OnUpgrade, instance: OnUpgrade) 
 impl Exchange {
     fn begin(client: Arc<Client>, head: &Parts) -> Self {
         client.begin_request();
+        let client_address = match client.origin.is_trusted {
+            true => behind_proxy(client.address, &head.headers, |hop| client.shared.config.trusts(hop)),
+            false => Some(client.address),
+        };
         Self {
+            client_address,
             started: Instant::now(),
             line: client.shared.access_log.as_ref().map(|_| Box::new(RequestLine::of(head))),
             app: None,
@@ -153,6 +165,18 @@ impl Exchange {
             problem: None,
             client,
         }
+    }
+
+    /// Rejects a request for an app that has too many in progress.
+    pub(super) fn check_load(&self) -> Result<(), Refusal> {
+        let load = self.app.as_ref().map_or(0, |app| app.load());
+        if load > self.client.shared.limits.requests_per_app { Err(Refusal::Overloaded) } else { Ok(()) }
+    }
+
+    /// Notes why the request fails, and returns the response.
+    pub(super) fn refuse(&mut self, refusal: Refusal) -> Response<ResponseBody> {
+        self.problem.get_or_insert_with(|| refusal.to_string());
+        text(refusal.status(), format!("{refusal}\n")).map(ResponseBody::own)
     }
 }
 

@@ -134,7 +134,8 @@ impl InstanceStatus {
 /// The ports in the container to which the routes of a compose service lead.
 fn routed_ports(app: &AppSpec) -> Vec<u16> {
     let mut ports = Vec::new();
-    for backend in RequestedRoutes::of(app).backends {
+    let requested = RequestedRoutes::of(app);
+    for backend in requested.backends.iter().filter(|backend| !requested.only_redirects(backend)) {
         if let BackendPort::Number(number) = backend.port
             && !ports.contains(&number)
         {

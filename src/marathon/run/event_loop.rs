@@ -394,6 +394,7 @@ impl ServiceLoop {
             (Request::Projects(request), _) => requests::projects::answer(request, &paths, context),
             (request, _) => requests::answer(request, context),
         };
+        outcome = outcome.and_then(|answer| requests::require_rule_support(answer, view.version()));
         if let Some(confinement) = confinement {
             outcome = outcome.and_then(|answer| requests::confine(answer, confinement, context.state));
         }

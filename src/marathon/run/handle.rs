@@ -15,7 +15,7 @@ use mesita_api::interfaces::{
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
 use mesita_api::migration::MigrationRequest;
-use mesita_api::projects::{ProjectChange, ProjectRequest, Rollback};
+use mesita_api::projects::{Apply, ProjectChange, ProjectRequest, Rollback};
 use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::future::BoxFuture;
@@ -35,6 +35,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use super::Tags;
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};
 use super::machine_ports::MachinePorts;
+use super::password_files;
 use super::prober::Prober;
 use super::release_inputs;
 use super::requests::{check_request, hide_others};
@@ -196,6 +197,27 @@ impl Handle {
         }
     }
 
+    /// Checks that the ports of a release are free, and that its password files are valid.
+    async fn check_apply(
+        &self,
+        apply: &Apply,
+        origin: &Origin,
+        is_dry_run: bool,
+    ) -> Result<(), MarathonError> {
+        let state = self.registry.view();
+        // A client stores its new secrets after a dry run.
+        if !is_dry_run {
+            let access = origin.project.as_deref().map(|name| ProjectAccess::new(name, state.service()));
+            let may_read = |name: &str| {
+                access.as_ref().is_none_or(|one| one.has_secret(name) || one.shares_secret(name))
+            };
+            password_files::check_release(apply, state.service(), &self.secrets.keys, may_read)?;
+        }
+        let Some(ports) = &self.ports else { return Ok(()) };
+        let agents = Vec::from_iter(state.agents().map(|(_, agent)| &*agent.info));
+        ports.check(apply, state.service(), &agents).await
+    }
+
     /// Answers a request about a project. A release first checks that the machines have what it needs.
     async fn answer_for_project(
         &self,
@@ -222,10 +244,8 @@ impl Handle {
             is_dry_run,
             author: author.clone(),
         };
-        if let (ProjectChange::Apply(apply), Some(ports)) = (&*change, &self.ports) {
-            let state = self.registry.view();
-            let agents = Vec::from_iter(state.agents().map(|(_, agent)| &*agent.info));
-            ports.check(apply, state.service(), &agents).await?;
+        if let ProjectChange::Apply(apply) = &*change {
+            self.check_apply(apply, &origin, is_dry_run).await?;
         }
         if let (ProjectChange::Apply(apply), Some(tags)) = (&mut *change, &self.tags) {
             Box::pin(tags.record_missing(&name, apply)).await;
@@ -280,6 +300,7 @@ impl Handle {
             Request::Secrets(SecretRequest::List { folder }) => return Ok(self.secrets.list(&folder)),
             Request::Secrets(SecretRequest::Get { name }) => return self.secrets.show(&name),
             Request::Secrets(SecretRequest::Set { name, value, is_new }) => {
+                password_files::check_new_value(&name, value.bytes(), self.registry.view().service())?;
                 Request::Secrets(self.secrets.encrypt(name, &value, is_new).await?)
             }
             request => request,

@@ -22,6 +22,8 @@ use crate::core::has_forwardable_ports;
 pub struct MachinePorts {
     /// The addresses that the ingress needs for a route, without those for which it has a substitute.
     pub ingress: Vec<SocketAddr>,
+    /// The addresses of the node's own APIs, each with the configuration key that moves it.
+    pub apis: Vec<(SocketAddr, &'static str)>,
     /// The address of a published port that names none.
     pub default_address: IpAddr,
     /// Whether other nodes can join. The agents of a laptop share one machine.
@@ -64,6 +66,12 @@ impl MachinePorts {
         agents: &[&v1::AgentInfo],
     ) -> Result<(), MarathonError> {
         for NeededPort { address, service, remedy } in self.needed(apply, state, agents) {
+            if let Some((_, key)) = self.apis.iter().find(|(api, _)| overlaps(*api, address)) {
+                return Err(MarathonError::Exists(format!(
+                    "{service} needs port {address}, but mesita uses it for {key}; choose a different port, or \
+                     change {key} on all nodes"
+                )));
+            }
             let find_holder = self.find_holder;
             let holder = tokio::task::spawn_blocking(move || find_holder(address)).await;
             let holder = holder.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
@@ -133,6 +141,12 @@ impl MachinePorts {
     }
 }
 
+/// Whether two listeners cannot have these addresses at the same time.
+fn overlaps(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() == other.port() && (is_wildcard || one.ip() == other.ip())
+}
+
 /// Whether the proxies of several nodes listen on the published ports of an app.
 fn is_forwarded(app: &AppSpec, agents: &[&v1::AgentInfo]) -> bool {
     let is_offered = |number: u32| {
@@ -164,6 +178,7 @@ mod tests {
 
     /// A container of Docker Compose has this port.
     const PORT_OF_COMPOSE: u16 = 6_379;
+    const PORT_OF_API: u16 = 8_088;
 
     fn web(labels: Value, host_port: u32) -> Value {
         let mappings = json!([{ "containerPort": 80, "hostPort": host_port }]);
@@ -186,6 +201,7 @@ mod tests {
         );
         let ports = MachinePorts {
             ingress: vec![([0, 0, 0, 0], 80).into()],
+            apis: vec![(([127, 0, 0, 1], PORT_OF_API).into(), "marathon.addr")],
             default_address: [0, 0, 0, 0].into(),
             is_node: true,
             find_holder: |address| {
@@ -256,6 +272,11 @@ mod tests {
             "an earlier conflict blocks no update"
         );
         assert_eq!(check_on(1, None, published()).await, Ok(()), "the launch names the holder");
+
+        let mut on_api = published();
+        on_api["container"]["portMappings"][0]["hostPort"] = json!(PORT_OF_API);
+        let problem = check_on(3, None, on_api).await.unwrap_err().to_string();
+        assert!(problem.contains("0.0.0.0:8088, but mesita uses it for marathon.addr"), "{problem}");
 
         let mut offered = published();
         offered["container"]["portMappings"][0]["hostPort"] = json!(31_000);

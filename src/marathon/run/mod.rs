@@ -6,6 +6,8 @@ mod estimates;
 mod event_loop;
 mod handle;
 mod machine_ports;
+mod password_files;
+mod previews;
 mod prober;
 mod real_paths;
 mod registry_logins;
@@ -17,6 +19,7 @@ mod waiting_requests;
 
 pub use handle::{Handle, MasterHandles};
 pub use machine_ports::{MachinePorts, PortHolder};
+pub use previews::Previews;
 pub use prober::{NetworkProber, Prober, TaskDialer};
 pub use secrets::{SecretCheck, backup_secrets};
 pub use tags::Tags;

@@ -18,6 +18,7 @@ use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
 use mesita_definitions::ids;
+use mesita_messages::previews::{previewed_by, project_name};
 use mesita_os::files;
 use mesita_registry::core::{
     AccessChange, ApiToken, Change, KNOWS_API_TOKENS, RECORDS_PROJECTS, State, check_token_name,
@@ -32,6 +33,9 @@ use super::MembershipError;
 
 /// The folder of the secrets that the ingress keeps.
 const INGRESS_SECRETS: &str = "ingress";
+
+/// Separates the name of a preview token from the project that it acts on. Token names cannot contain it.
+const PREVIEW_SEPARATOR: char = '/';
 
 /// Minimal length in letters of a token that an operator wrote into the file. Shorter ones could be guessed.
 const MIN_TOKEN_LETTERS: usize = 32;
@@ -109,7 +113,11 @@ impl ApiTokens {
             None if !self.is_required() => Caller::anybody(),
             None => Caller::nobody(),
             Some(ADMIN) => self.caller(ADMIN, Permissions::Admin),
-            Some(name) => self.valid(|known, _| known == name).unwrap_or_else(Caller::nobody),
+            Some(principal) => {
+                let (name, preview) = principal.split_once(PREVIEW_SEPARATOR).unwrap_or((principal, ""));
+                let caller = self.valid(|known, _| known == name);
+                caller.map_or_else(Caller::nobody, |caller| self.for_project(caller, preview))
+            }
         }
     }
 
@@ -155,6 +163,24 @@ impl TokenCheck for ApiTokens {
         }
         let is_named = |known: &str| name.is_none_or(|name| name == known);
         self.valid(|known, token| digests_match(&digest, &token.digest) && is_named(known))
+    }
+
+    fn for_project(&self, caller: Caller, project: &str) -> Caller {
+        let of = caller.permissions.project().and_then(|scope| previewed_by(scope.0));
+        let (Some(of), Some(name), TokenSource::Registry(registry, _)) =
+            (of, &caller.principal, &self.source)
+        else {
+            return caller;
+        };
+        if !project.starts_with(&project_name(of, "")) {
+            return caller;
+        }
+        let principal = format!("{name}{PREVIEW_SEPARATOR}{project}");
+        if registry.view().service().previews().get(project).is_some_and(|preview| preview.of == of) {
+            return self.caller(&principal, Permissions::Project(project.to_owned()));
+        }
+        // This master may not have applied the creation of the preview yet. The leader decides from the principal.
+        Caller { principal: Some(principal), ..caller }
     }
 
     fn changes(&self) -> watch::Receiver<()> {
@@ -239,7 +265,15 @@ fn of_project(name: String, state: &State) -> Result<Permissions, ApiError> {
             "not all masters support projects yet; upgrade all masters first".to_owned(),
         ));
     }
-    if !ids::is_label(&project_group(&name)[1..]) {
+    if let Some(of) = previewed_by(&name) {
+        if state.service().previews().policy(of).is_none() {
+            return Err(ApiError::Conflict(format!(
+                "{of} has no preview policy; first run `mesita preview policy -p {of} --domain DOMAIN`"
+            )));
+        }
+        return Ok(Permissions::Project(name));
+    }
+    if name.contains('.') || !ids::is_label(&project_group(&name)[1..]) {
         return Err(ApiError::Invalid(format!(
             "{name:?} is not a valid project name; use lowercase letters, digits, dashes and underscores"
         )));

@@ -111,13 +111,17 @@ impl ClusterOperations {
         let names = AgentNames::of(agents_of(state).map(|(_, _, entry)| &*entry.info));
         let status = selected.iter().map(|(node, agent_id, entry)| {
             let known = registered.get(agent_id.as_str());
+            // Mesos reports a drained agent as inactive, whether or not it is connected.
+            let is_alive = known.is_some_and(|agent| {
+                agent.active || agent.deactivated() && self.reports.is_reporting(*node, now)
+            });
             AgentNodeStatus {
                 id: node.to_string(),
                 agent_id: agent_id.to_string(),
                 hostname: entry.info.hostname.clone(),
                 name: names.name(&entry.info),
                 availability: Some(drains::availability(entry)),
-                is_alive: is_leader.then(|| known.is_some_and(|agent| agent.active)),
+                is_alive: is_leader.then_some(is_alive),
                 version: known.map(|agent| agent.version.clone()).unwrap_or_default(),
                 health: self.reports.health(*node, now),
             }

@@ -16,8 +16,8 @@ use mesita_registry::core::State;
 use super::broken_links::{Link, SilentLinks};
 use super::cluster_api::node_names;
 
-/// Time after which the free space that a node reported counts as unknown. The node has then missed several reports.
-const DISK_REPORT_LIFETIME: Duration = Duration::from_secs(60);
+/// Time after which a report is outdated. The node has then missed several reports.
+const REPORT_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum number of nodes that a warning names.
 const MAX_NAMED_NODES: usize = 3;
 const GIB: u64 = 1 << 30;
@@ -44,7 +44,7 @@ struct Report {
 impl Report {
     /// The disk, if the report is recent. The end of the certificate stays true while the node does not run.
     fn recent_disk(&self, now: Timestamp) -> Option<DiskStatus> {
-        self.disk.filter(|_| now.since(self.time) <= DISK_REPORT_LIFETIME)
+        self.disk.filter(|_| now.since(self.time) <= REPORT_LIFETIME)
     }
 }
 
@@ -116,6 +116,11 @@ impl NodeReports {
         // Several nodes may have one name.
         links.dedup();
         links
+    }
+
+    /// Whether a node has reported within the last minute.
+    pub(super) fn is_reporting(&self, node_id: NodeId, now: Timestamp) -> bool {
+        self.lock().by_node.get(&node_id).is_some_and(|report| now.since(report.time) <= REPORT_LIFETIME)
     }
 
     /// What is known of a node.
@@ -203,6 +208,15 @@ mod tests {
 
     fn names(count: u64) -> BTreeMap<NodeId, String> {
         (1..=count).map(|number| (id(number), format!("node-{number}"))).collect()
+    }
+
+    #[test]
+    fn a_node_counts_as_reporting_until_its_report_is_outdated() {
+        let reports = NodeReports::default();
+        reports.record(1, id(1), None, None, NOW);
+        assert!(reports.is_reporting(id(1), NOW.after(REPORT_LIFETIME)));
+        assert!(!reports.is_reporting(id(1), NOW.after(REPORT_LIFETIME * 2)));
+        assert!(!reports.is_reporting(id(2), NOW));
     }
 
     #[test]

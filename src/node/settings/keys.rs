@@ -404,7 +404,7 @@ keys! {
         default: KeyDefault::Fixed(""),
         meaning: "Addresses of trusted proxies or load balancers in front of the ingress. The ingress preserves \
              their X-Forwarded-For, X-Forwarded-Proto and Forwarded headers, and overwrites these headers \
-             for all other clients",
+             for all other clients. Allow lists and rate limits use the address that they report",
         variable: "MESITA_INGRESS_TRUSTED_PROXIES",
         flag: None,
         commands: Commands::BothDevIgnoresSystem,

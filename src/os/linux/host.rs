@@ -45,6 +45,16 @@ pub fn route_table() -> String {
     fs::read_to_string("/proc/net/route").unwrap_or_default()
 }
 
+/// Gives the calling thread about a tenth of a contended CPU.
+///
+/// # Errors
+/// A seccomp filter rejects the system call.
+pub fn lower_thread_priority() -> io::Result<()> {
+    // On Linux, the nice value belongs to a thread.
+    rustix::process::nice(10)?;
+    Ok(())
+}
+
 pub(crate) fn load_averages() -> Option<[f64; 3]> {
     parse_averages(&fs::read_to_string("/proc/loadavg").ok()?)
 }

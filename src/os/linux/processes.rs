@@ -17,6 +17,18 @@ pub(super) const CLOCK_TICK: Duration = Duration::from_millis(10);
 /// millisecond. After the last check, the environment counts as empty.
 const LOADING_CHECKS: (usize, Duration) = (2_000, Duration::from_millis(1));
 
+/// Sends SIGSTOP to each thread of a process. Linux delivers a signal for the process to only one thread, and on a busy
+/// machine, the others keep running until that one is scheduled.
+#[expect(unsafe_code, reason = "nix has no tgkill")]
+pub(crate) fn stop_threads(pid: i32) {
+    // A process that has exited has no threads.
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    for thread in threads.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()) {
+        // SAFETY: the call takes no pointers. It fails only if the thread has exited or belongs to another user.
+        unsafe { nix::libc::syscall(nix::libc::SYS_tgkill, pid, thread, nix::libc::SIGSTOP) };
+    }
+}
+
 /// Every process id, in ascending order.
 pub(super) fn all() -> Vec<i32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };

@@ -45,6 +45,14 @@ pub fn route_table() -> String {
     String::new()
 }
 
+/// Does nothing, because the POSIX call would affect the whole process.
+///
+/// # Errors
+/// Never fails here.
+pub fn lower_thread_priority() -> io::Result<()> {
+    Ok(())
+}
+
 pub(crate) fn load_averages() -> Option<[f64; 3]> {
     let load = System::load_average();
     Some([load.one, load.five, load.fifteen])

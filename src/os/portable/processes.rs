@@ -17,6 +17,9 @@ use super::needs_linux;
 use crate::processes::{Details, Process, children_of_all};
 use crate::users::{self, Account};
 
+/// Does nothing: other systems stop all threads of a process at once.
+pub(crate) fn stop_threads(_pid: i32) {}
+
 /// Reads the state of a process; `None` if there is no such process.
 #[must_use]
 pub fn look(pid: i32) -> Option<Process> {

@@ -58,6 +58,7 @@ pub(crate) async fn apps(
     reporter: &dyn Reporter,
 ) -> Result<Vec<App>> {
     let mut compose = loaded.project;
+    crate::running_test::check_folders(&compose)?;
     let options = ProjectState::mapping_options(&compose)?;
     let (mut images, is_remote) = match supply {
         ImageSupply::Laptop(policy) => {

@@ -22,6 +22,7 @@ use mesita_client::local::project::Project;
 use mesita_client::local::record::EngineChoice;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::faults;
+use mesita_client::services::projects::ProjectClient;
 use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_docker::containerizer::Reaper;
@@ -316,6 +317,10 @@ async fn stop_in_shared_cluster(
     let Some(name) = &subject.project.name else { return Ok(DownOutcome::default()) };
     let mut list = services.list().await?;
     list.retain(|service| service.is_in(Some(name)));
+    if list.is_empty() {
+        // The list omits the services that this token cannot see.
+        ProjectClient::new(services.target(), name)?.check_access().await?;
+    }
     let mut has_orphans = false;
     if !options.remove_orphans
         && let Some(definition) = &subject.definition

@@ -47,7 +47,10 @@ impl ProjectToStop {
         let mut found = Self { project, definition: None, file_error: None };
         if is_own_file {
             match folder::load(&request) {
-                Ok(loaded) => found.definition = Some(loaded.project),
+                Ok(mut loaded) => {
+                    crate::running_test::confine(&mut loaded.project);
+                    found.definition = Some(loaded.project);
+                }
                 Err(error) => found.file_error = Some(error),
             }
         }

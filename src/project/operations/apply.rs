@@ -234,7 +234,12 @@ impl<'a> PreparedApply<'a> {
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
         let mut follower = Follower::new(self.session, client, &self.engine, &self.graph);
-        let release = PreparedRelease { apply: self.apply.clone(), apps: &self.apps, secrets: &self.secrets };
+        let release = PreparedRelease {
+            apply: self.apply.clone(),
+            apps: &self.apps,
+            files: &self.loaded.project,
+            secrets: &self.secrets,
+        };
         let sent = Box::pin(release.send(client, self.session.is_dry_run, self.session.reporter)).await?;
         follower.receipt = sent.planned.receipt;
         drop(lock);

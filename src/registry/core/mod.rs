@@ -80,3 +80,7 @@ pub const HOLDS_CAPACITY: u32 = 14;
 pub const RECORDS_EVENTS: u32 = 14;
 /// The first version whose masters can continue a backup to a restic repository.
 pub const KNOWS_REPOSITORIES: u32 = 14;
+/// The first version whose masters apply the rules of routes. An earlier leader would serve such a route unprotected.
+pub const APPLIES_ROUTE_RULES: u32 = 14;
+/// The first version that records previews.
+pub const RECORDS_PREVIEWS: u32 = 14;

@@ -143,6 +143,10 @@ impl TokenCheck for PageLogins {
         })
     }
 
+    fn for_project(&self, caller: Caller, project: &str) -> Caller {
+        self.tokens.for_project(caller, project)
+    }
+
     fn changes(&self) -> watch::Receiver<()> {
         self.tokens.changes()
     }
@@ -184,6 +188,10 @@ mod tests {
         fn find(&self, _name: Option<&str>, token: &str) -> Option<Caller> {
             let is_valid = token == "secret" && !self.0.load(std::sync::atomic::Ordering::Relaxed);
             is_valid.then(Caller::anybody)
+        }
+
+        fn for_project(&self, caller: Caller, _: &str) -> Caller {
+            caller
         }
 
         fn changes(&self) -> watch::Receiver<()> {

@@ -6,9 +6,11 @@ use mesita_api::ApiError;
 use mesita_api::project_scope::{ProjectOwnership, ProjectScope};
 use mesita_definitions::AppSpec;
 use mesita_definitions::routes::{ROUTES_TAKEN_AT, TAKES_ROUTES_FROM};
+use mesita_messages::previews::{Preview, PreviewPolicy, shared_secret};
 
+use super::preview_limits;
 use super::records::{Kind, Owners, owner_of, routes_of, stored, used_by};
-use crate::{State, project_group};
+use crate::{Plan, State, project_group};
 
 /// The things of one project in a state: those that it owns, and the free names that it may take.
 #[derive(Debug)]
@@ -62,13 +64,16 @@ impl ProjectAccess {
         if app.pod.is_some() || !self.has_app(app.id()) {
             return Err(ApiError::Forbidden(self.scope().refusal(app.id())));
         }
-        self.scope().check_app(&app.definition).map_err(ApiError::Forbidden)?;
+        let mut definition = app.definition.clone();
+        definition.secrets.retain(|_, secret| !self.shares_secret(&secret.source));
+        self.scope().check_app(&definition).map_err(ApiError::Forbidden)?;
         if self.takes_routes(app) {
             let refusal = self.scope().refusal("taking over another service's routes");
             return Err(ApiError::Forbidden(format!("{refusal}. Deploy {} with an admin token", app.id())));
         }
         let foreign = used_by(app).into_iter().find(|(kind, name)| match kind {
             Kind::Group => false,
+            Kind::Secret if self.shares_secret(name) => false,
             Kind::Host => !self.has_host(name) && !self.has_shared_routes(app, name),
             _ => !self.is_available(*kind, name),
         });
@@ -76,6 +81,56 @@ impl ProjectAccess {
         let refusal = self.scope().refusal(&format!("the {}", kind.key(&name)));
         let remedy = format!("Use a different name, or deploy {} with an admin token", app.id());
         Err(ApiError::Forbidden(format!("{refusal}: it has a different owner. {remedy}")))
+    }
+
+    /// Whether the project has created a volume, or was the first to use it.
+    pub fn owns_volume(&self, name: &str) -> bool {
+        self.owners().get(Kind::Volume, name) == Some(&self.project)
+    }
+
+    /// Whether the project is a preview, and its services can use this secret along with the other previews.
+    pub fn shares_secret(&self, name: &str) -> bool {
+        self.preview().is_some_and(|preview| name.starts_with(&shared_secret(&preview.of, "")))
+    }
+
+    /// Checks a change against the preview policy, if the project is a preview.
+    ///
+    /// # Errors
+    /// The preview is gone, or the change exceeds the policy.
+    pub fn check_preview_policy(&self, plan: &Plan) -> Result<(), ApiError> {
+        if plan.apps.is_empty() {
+            return Ok(());
+        }
+        let Some((preview, policy)) = self.limited_preview().map_err(ApiError::Forbidden)? else {
+            return Ok(());
+        };
+        for app in plan.apps.iter().filter_map(|version| AppSpec::of_version(version).ok()) {
+            preview_limits::check_app(&app, preview, policy).map_err(ApiError::Forbidden)?;
+        }
+        preview_limits::check_quota(plan, &preview.of, policy, &self.state).map_err(ApiError::Forbidden)
+    }
+
+    fn preview(&self) -> Option<&Preview> {
+        self.state.previews().get(&self.project)
+    }
+
+    fn limited_preview(&self) -> Result<Option<(&Preview, &PreviewPolicy)>, String> {
+        let (previews, project) = (self.state.previews(), &self.project);
+        match self.preview() {
+            Some(preview) if preview.is_removing => Err(format!("the preview {project} is being removed")),
+            Some(preview) => match previews.policy(&preview.of) {
+                Some(policy) => Ok(Some((preview, policy))),
+                None => Err(format!(
+                    "{} has no preview policy, so only an admin can change its previews",
+                    preview.of
+                )),
+            },
+            // A request can wait for longer than the removal of its preview takes.
+            None if previews.reserves(project) && !self.state.is_other_project(project) => {
+                Err(format!("the preview {project} does not exist; create it with `mesita preview up`"))
+            }
+            None => Ok(None),
+        }
     }
 
     /// Whether an app would overtake another one that has the same route. It may keep what an admin has given it.

@@ -6,6 +6,7 @@
 
 mod access;
 mod assignment;
+mod preview_limits;
 mod records;
 #[cfg(test)]
 mod tests;

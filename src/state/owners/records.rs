@@ -77,6 +77,18 @@ impl Owners {
             .collect()
     }
 
+    pub(crate) fn has_group(&self, group: &str) -> bool {
+        self.get(Kind::Group, group).is_some()
+    }
+
+    /// Frees all names of a project that has left nothing behind.
+    pub(crate) fn forget(&mut self, project: &str) {
+        let owned = self.0.iter().filter(|(_, owner)| *owner == project);
+        for key in owned.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.0.remove(&key);
+        }
+    }
+
     pub(super) fn set(&mut self, kind: Kind, name: &str, owner: &str) {
         self.0.insert(kind.key(name), owner.to_owned());
     }

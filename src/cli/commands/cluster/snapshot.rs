@@ -273,6 +273,11 @@ pub(crate) fn recover(arguments: &RecoverArgs, node: &Settings) -> Result<Report
     json["before"] = json!(old.display().to_string());
     lines.push(format!("recovered; the previous cluster state is kept in {}", old.display()));
     lines.push("start this node, then join new nodes with empty data directories".to_owned());
+    lines.push(
+        "move the data directories of other surviving nodes aside; do not delete them, because they may contain \
+         persistent volumes and backups"
+            .to_owned(),
+    );
     Ok(report(&contents, json, lines))
 }
 

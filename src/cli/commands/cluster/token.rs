@@ -5,6 +5,7 @@ use mesita_api::interfaces::cluster::{ApiTokenRequest, ApiTokenStatus, CreatedTo
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Result};
+use mesita_messages::previews::{previewed_by, token_scope};
 use serde_json::json;
 
 use crate::output::{Report, Table};
@@ -43,6 +44,9 @@ pub(crate) struct CreateTokenArgs {
     /// Allow deploying and operating only this Compose project, for example from CI/CD.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["admin", "read", "role"])]
     pub(crate) project: Option<String>,
+    /// Allow managing only the previews of this project, within the limits of `mesita preview policy`.
+    #[arg(long, value_name = "PROJECT", conflicts_with_all = ["admin", "read", "role", "project"])]
+    pub(crate) previews: Option<String>,
     /// Token lifetime, such as `12h` [default: valid until revoked].
     #[arg(long, value_parser = mesita_api::config::duration::parse)]
     pub(crate) expires: Option<std::time::Duration>,
@@ -58,11 +62,11 @@ pub(crate) async fn tokens(command: TokenCommand, target: &Target) -> Result<Rep
 }
 
 async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report> {
-    if !arguments.admin && !arguments.read && arguments.role.is_empty() && arguments.project.is_none() {
+    let project = arguments.project.or_else(|| arguments.previews.as_deref().map(token_scope));
+    if !arguments.admin && !arguments.read && arguments.role.is_empty() && project.is_none() {
         let problem = format!("token {} would have no permissions", arguments.name);
-        return Err(
-            ClientError::usage(problem).hint("specify one of --read, --role ROLE, --project NAME or --admin")
-        );
+        return Err(ClientError::usage(problem)
+            .hint("specify one of --read, --role ROLE, --project NAME, --previews PROJECT or --admin"));
     }
     if arguments.expires.is_some_and(|expires| expires.as_secs() == 0) {
         return Err(ClientError::usage(format!("token {} would expire immediately", arguments.name))
@@ -73,7 +77,7 @@ async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report> {
         admin: arguments.admin,
         reads: arguments.read,
         roles: arguments.role,
-        project: arguments.project,
+        project,
         expires_in_seconds: arguments.expires.map(|expires| expires.as_secs()),
     };
     let reply = checked(target.client()?.post(&format!("{PATH}/api-tokens"), &json!(request)).await?)?;
@@ -91,7 +95,10 @@ async fn list(target: &Target) -> Result<Report> {
         may.extend(token.admin.then(|| "everything".to_owned()));
         may.extend(token.reads.then(|| "read".to_owned()));
         may.extend(token.roles.iter().map(|role| format!("run frameworks in role {role}")));
-        may.extend(token.project.iter().map(|project| format!("deploy and operate {project}")));
+        may.extend(token.project.iter().map(|project| match previewed_by(project) {
+            Some(of) => format!("manage the previews of {of}"),
+            None => format!("deploy and operate {project}"),
+        }));
         let expires = token.expires.clone().unwrap_or_else(|| "never".to_owned());
         table.row(vec![token.name.clone(), may.join(", "), expires]);
     }

@@ -14,7 +14,10 @@ use mesita_client::services::client::{MarathonClient, absolute, unknown};
 use mesita_client::services::groups::{ListedGroup, ListedService};
 use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Exit, Result};
+use mesita_definitions::route_rules::RouteRules;
+use mesita_definitions::routes::is_rules_label;
 use mesita_definitions::{ids, is_in_group};
+use mesita_kubernetes::Input;
 use mesita_messages::listed::{ListedApp, readable_part};
 use mesita_project::cluster_search;
 use serde::Serialize;
@@ -43,6 +46,10 @@ pub(crate) struct Export {
     /// Include secret values (Kubernetes only).
     #[arg(long)]
     with_secrets: bool,
+    /// Export routes without applying their rules, which makes protected routes public. For Kubernetes, this writes plain
+    /// Ingresses instead of Traefik's resources.
+    #[arg(long)]
+    drop_route_rules: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -60,7 +67,7 @@ pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit> 
     }
     if arguments.from_files {
         let input = kubernetes::of_files(&arguments.names, arguments.with_secrets, printer).await?;
-        return kubernetes::print(&input, printer);
+        return kubernetes::print(&Input { drops_route_rules: arguments.drop_route_rules, ..input }, printer);
     }
     let target = Box::pin(cluster_search::of_current_folder(&global.cluster, &printer)).await?;
     let services = MarathonClient::new(&target)?;
@@ -68,7 +75,7 @@ pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit> 
     let chosen = chosen(&list, services.project(), &arguments.names)?;
     if arguments.to == System::Kubernetes && !chosen.is_empty() {
         let input = kubernetes::of_cluster(&services, &chosen, arguments.with_secrets).await?;
-        return kubernetes::print(&input, printer);
+        return kubernetes::print(&Input { drops_route_rules: arguments.drop_route_rules, ..input }, printer);
     }
     let groups = ListedGroup::all(&services.groups(false).await?);
     let Some(group) = ExportedGroup::of(&groups, &chosen) else {
@@ -76,6 +83,9 @@ pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit> 
             ClientError::not_found("there is nothing to export").hint("run `mesita ps` to list services")
         );
     };
+    if !arguments.drop_route_rules {
+        group.check_no_protected_route()?;
+    }
     for warning in warnings(&groups, &group, &chosen) {
         printer.warning(&warning);
     }
@@ -126,6 +136,29 @@ struct ExportedGroup {
 }
 
 impl ExportedGroup {
+    /// marathon-lb reads the hosts of a route, but ignores its rules.
+    fn check_no_protected_route(&self) -> Result<()> {
+        for app in &self.apps {
+            let mut labels =
+                app["labels"].as_object().into_iter().flatten().filter(|(name, _)| is_rules_label(name));
+            let is_open = |json: &Value| {
+                RouteRules::parse(json.as_str().unwrap_or_default())
+                    .is_ok_and(|rules| !rules.restricts_access())
+            };
+            if labels.any(|(_, json)| !is_open(json)) {
+                let id = app["id"].as_str().unwrap_or_default();
+                return Err(ClientError::new(format!(
+                    "{id} has a protected route, which marathon-lb would serve to everyone"
+                ))
+                .hint(
+                    "add --drop-route-rules to export it anyway; the rules stay in its labels, \
+                           and mesita still applies them",
+                ));
+            }
+        }
+        self.groups.iter().try_for_each(Self::check_no_protected_route)
+    }
+
     /// The innermost group that has all chosen services, so that a PUT of the document changes no other group. `all` begins with
     /// the root. `None` if it has none of these services.
     fn of(all: &[ListedGroup], chosen: &BTreeSet<&str>) -> Option<Self> {

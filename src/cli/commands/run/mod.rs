@@ -190,6 +190,11 @@ async fn run_from_file(
 ) -> Result<Exit> {
     let printer = global.printer();
     definitions.images.rebuild = arguments.changes.build;
+    if let Some(loaded) = &mut definitions.compose
+        && mesita_testkit::is_isolated_project(&loaded.project.name)
+    {
+        Box::pin(mesita_testkit::isolate_like_parent(loaded, &printer)).await?;
+    }
     let mut destination = service::destination(&definitions, &global.cluster, &printer).await?;
     let name = &Box::pin(keep_one_replica(&mut definitions, &destination, arguments, global)).await?;
     if let Some(loaded) = definitions.compose.as_mut().filter(|_| !arguments.changes.are_empty())

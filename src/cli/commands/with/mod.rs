@@ -78,6 +78,10 @@ pub(crate) struct With {
     /// If the command fails, the services' status and last log lines are printed.
     #[arg(long, requires = "files", conflicts_with = "fake")]
     pub(crate) isolate: bool,
+    /// Build images even if they exist, so that the command tests your current source. With `--isolate`, images are
+    /// always built again when their source changes.
+    #[arg(long, requires = "files", conflicts_with = "fake")]
+    pub(crate) build: bool,
     /// Serve requests from the Python package using this protocol version.
     #[arg(long, hide = true, value_name = "VERSION", conflicts_with_all = ["files", "command", "fake"])]
     pub(crate) driver: Option<u32>,
@@ -118,7 +122,8 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
         driver::check_version(version)?;
     }
     let has_definitions = !arguments.files.is_empty() && !arguments.isolate;
-    let definitions = if has_definitions { Some(Sources::of_files(&arguments.files).read()?) } else { None };
+    let sources = Sources { build: arguments.build, ..Sources::of_files(&arguments.files) };
+    let definitions = if has_definitions { Some(sources.read()?) } else { None };
     let config = config(&arguments, definitions.as_ref())?;
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.

@@ -1,6 +1,7 @@
 //! Ingress settings: how clients outside the cluster reach a service.
 
 use mesita_api::ingress::labels::ProxyProtocol;
+use mesita_definitions::route_rules::RouteRules;
 
 use crate::reader::problem::Position;
 
@@ -21,4 +22,8 @@ pub struct IngressRule {
     pub redirects: Option<bool>,
     /// Set if the port takes TCP connections with the PROXY protocol, and not requests.
     pub proxy_protocol: Option<ProxyProtocol>,
+    /// The rules of its routes. The secret of `basic_auth` is a key in the project's `secrets`.
+    pub rules: RouteRules,
+    /// The content of that secret, if it is on this machine and can be read.
+    pub local_users: Option<String>,
 }

@@ -6,6 +6,7 @@ mod deploy;
 mod ingress;
 mod mount;
 mod network;
+mod preview;
 mod resources;
 mod service;
 
@@ -21,6 +22,7 @@ pub use mesita_api::task_labels::SelinuxLabel;
 pub(in crate::reader) use mount::FolderBackups;
 pub use mount::{BindMount, FileMount, FolderRules, Mount, MountSource, VolumesFrom};
 pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Protocol, ServiceNetwork};
+pub use preview::{Inherited, PreviewSettings};
 pub use resources::{Device, DeviceCount, DeviceRequest, Resources, Security, SharedNamespace, Ulimit};
 pub(in crate::reader) use service::KeyPositions;
 pub use service::{
@@ -49,6 +51,10 @@ pub struct Project {
     pub secrets: BTreeMap<String, Secret>,
     /// Configs whose content is known.
     pub configs: BTreeMap<String, Config>,
+    /// How it is copied for a branch or a pull request.
+    pub preview: Option<PreviewSettings>,
+    /// Whether a test has replaced the bind mounts that contain data.
+    pub has_isolated_folders: bool,
 }
 
 impl Project {

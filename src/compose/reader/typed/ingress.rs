@@ -1,7 +1,10 @@
 //! Reads `x-mesita.ingress`, which defines a service's routes.
 
 use mesita_api::ingress::labels::{self, ProxyProtocol};
+use mesita_definitions::route_rules::RouteRules;
 
+use super::references::References;
+use super::route_rules;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::IngressRule;
 use crate::reader::problem::ProblemKind;
@@ -11,10 +14,10 @@ const PATH: &str =
     "a path prefix such as /api, with letters, digits and - . _ ~ @ : + = , between single slashes";
 
 /// Reads a host name, a rule, or a list of these.
-pub(super) fn rules(cursor: &Cursor<'_>) -> Vec<IngressRule> {
+pub(super) fn rules(cursor: &Cursor<'_>, references: &References<'_>) -> Vec<IngressRule> {
     let items = if cursor.is_mapping() { vec![cursor.clone()] } else { cursor.one_or_more() };
     let read = |item: &Cursor<'_>| match item.is_mapping() {
-        true => item.fields(rule),
+        true => item.fields(|fields| rule(fields, references)),
         false => Some(IngressRule { hosts: vec![host(item)?], ..empty(item) }),
     };
     items.iter().filter_map(read).collect()
@@ -29,10 +32,12 @@ fn empty(cursor: &Cursor<'_>) -> IngressRule {
         is_http2: false,
         redirects: None,
         proxy_protocol: None,
+        rules: RouteRules::default(),
+        local_users: None,
     }
 }
 
-fn rule(fields: &mut Fields<'_>) -> IngressRule {
+fn rule(fields: &mut Fields<'_>, references: &References<'_>) -> IngressRule {
     let mut each = |key, read: fn(&Cursor<'_>) -> Option<String>| {
         fields.non_empty(key).iter().flat_map(Cursor::one_or_more).filter_map(|item| read(&item)).collect()
     };
@@ -47,9 +52,11 @@ fn rule(fields: &mut Fields<'_>) -> IngressRule {
         is_http2: fields.read("protocol", |cursor| cursor.choice(&protocols)).unwrap_or_default(),
         redirects: fields.read("redirect", Cursor::boolean),
         proxy_protocol: fields.read("proxy_protocol", |cursor| cursor.choice(&versions)),
+        rules: route_rules::read(fields, references),
         ..empty(&fields.cursor)
     };
-    let of_http = ["host", "path", "protocol", "redirect"].into_iter().find(|key| fields.get(key).is_some());
+    let of_http = ["host", "path", "protocol", "redirect"].into_iter().chain(route_rules::KEYS);
+    let of_http = of_http.into_iter().find(|key| fields.get(key).is_some());
     if let Some(key) = of_http.filter(|_| rule.proxy_protocol.is_some()) {
         fields.cursor.problem(ProblemKind::conflict("proxy_protocol", key));
     }

@@ -12,10 +12,12 @@ mod network;
 pub(super) mod one_off;
 mod order;
 mod ports;
+mod preview;
 mod process;
 mod references;
 mod replicas;
 mod resources;
+mod route_rules;
 mod schedule;
 mod service;
 mod volumes_from;
@@ -74,6 +76,9 @@ pub(super) fn project(
         }
         read_services(&services, choices, &mut definitions, texts, &mut project, diagnostics);
         folder_volumes::replace_bind_mounts(&mut project, diagnostics);
+        let references = References { definitions: &definitions, are_checked: false };
+        project.preview = preview::read(fields, &project, &references);
+        route_rules::read_password_files(&mut project, texts);
         build::copy_base_services(&mut project, diagnostics);
         add_default_network(&mut project);
         warn_of_owners(&project, texts, diagnostics);

@@ -48,6 +48,12 @@ pub(super) struct References<'a> {
 }
 
 impl References<'_> {
+    /// Reports a name that does not exist, even if only a disabled service or a preview uses it. True if it exists.
+    pub(super) fn check_defined(&self, cursor: &Cursor<'_>, kind: Definition, name: &str) -> bool {
+        self.definitions.get(kind, name).is_some()
+            || Self { are_checked: true, ..*self }.check(cursor, kind, name)
+    }
+
     /// Reports a name that does not exist or cannot be used. True if it can.
     pub(super) fn check(&self, cursor: &Cursor<'_>, kind: Definition, name: &str) -> bool {
         if !self.are_checked {

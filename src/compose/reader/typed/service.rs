@@ -74,7 +74,7 @@ pub(super) fn service(
         fields.get(key);
     }
     add_implied_dependencies(&mut service);
-    fields.mapping("x-mesita", |fields| read_extensions(fields, &mut service));
+    fields.mapping("x-mesita", |fields| read_extensions(fields, references, &mut service));
     if references.are_checked {
         check(&service, fields);
     }
@@ -95,8 +95,8 @@ fn all_mounts(fields: &mut Fields<'_>, references: &References<'_>) -> Vec<Mount
 }
 
 /// Reads `x-mesita`, which has the keys that the Compose Specification lacks.
-fn read_extensions(fields: &mut Fields<'_>, service: &mut Service) {
-    service.ingress = fields.or_empty("ingress", ingress::rules);
+fn read_extensions(fields: &mut Fields<'_>, references: &References<'_>, service: &mut Service) {
+    service.ingress = fields.or_empty("ingress", |cursor| ingress::rules(cursor, references));
     service.schedule = fields.read("schedule", schedule::schedule);
     service.rollout.policy.autoscale = fields.read("autoscale", super::autoscale::autoscale);
     service.folders =

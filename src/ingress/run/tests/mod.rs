@@ -1,7 +1,10 @@
 //! Sends requests through an ingress on loopback.
 
+mod access_rules;
 mod floods;
+mod forward_auth;
 mod replicas;
+mod response_rules;
 mod support;
 
 use std::convert::Infallible;

@@ -19,14 +19,18 @@ use mesita_api::config::IngressConfig;
 use mesita_api::discovery::{DirectoryChange, Endpoint, TaskPort};
 use mesita_api::ingress::{IngressState, Route, TaskIngress, TaskPortNumber, TaskRoute};
 use mesita_api::interfaces::{TaskConnection, TaskNetwork};
+use mesita_definitions::route_rules::RouteRules;
+use mesita_definitions::routes::RequestedRules;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_rustls::client::TlsStream;
 
+use crate::core::published::RulePublisher;
 use crate::run::{Ingress, Limits, Listeners, NewListeners};
 
 /// Time limit of every wait.
@@ -272,4 +276,46 @@ pub(super) async fn read_to_end(stream: &mut (impl AsyncRead + Unpin)) -> String
 #[track_caller]
 pub(super) fn assert_status(response: &str, status: u16) {
     assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "expected {status}: {response}");
+}
+
+/// The state with these routes, each with its rules as JSON, or with `null`.
+pub(super) fn ruled_state(routes: &[(Route, Value)]) -> DirectoryChange {
+    let mut publisher = RulePublisher::default();
+    let mut published = Vec::new();
+    for (route, rules) in routes {
+        let mut route = route.clone();
+        if !rules.is_null() {
+            let rules = RequestedRules {
+                rules: RouteRules::parse(&rules.to_string()).unwrap(),
+                password_secret: None,
+            };
+            publisher.attach(&mut route, &rules, &|_| None).unwrap();
+        }
+        published.push(route);
+    }
+    state(published, |state| publisher.finish(state))
+}
+
+/// Routes of one app at these paths of [`HOST`].
+pub(super) fn routes_of_web(rules: &[(&str, Value)]) -> Vec<(Route, Value)> {
+    rules
+        .iter()
+        .map(|(path, rules)| (Route { path: (*path).to_owned(), ..route("") }, rules.clone()))
+        .collect()
+}
+
+impl TestIngress {
+    /// An ingress with one instance that serves routes with these paths and rules.
+    pub(super) async fn with_rules(
+        port: u16,
+        rules: &[(&str, Value)],
+        change: impl FnOnce(&mut IngressConfig, &mut Limits),
+    ) -> Self {
+        let (proxy, routes) = (Self::start(change), routes_of_web(rules));
+        let mut instance = task(&routes[0].0, port);
+        instance.ingress.routes =
+            routes.iter().flat_map(|(route, _)| task(route, port).ingress.routes).collect();
+        proxy.apply(vec![DirectoryChange::Task(Arc::new(instance)), ruled_state(&routes)]).await;
+        proxy
+    }
 }

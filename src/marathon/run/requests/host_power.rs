@@ -55,6 +55,9 @@ impl ChangeCheck<'_> {
                 plan.apps.iter().try_for_each(|version| self.version(version))?;
                 plan.apps.iter().try_for_each(|version| self.kept_container(version))?;
                 plan.apps.iter().try_for_each(|version| self.backups(version))?;
+                if let Confinement::Project(access) = self.confinement {
+                    access.check_preview_policy(plan).map_err(forbidden)?;
+                }
                 let acted_on = plan.steps.iter().flatten().map(|action| &action.app_id);
                 let changed = plan.apps.iter().map(|version| &version.id).chain(&plan.removed);
                 changed.chain(acted_on).try_for_each(|id| self.stored(id))

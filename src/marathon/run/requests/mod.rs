@@ -21,6 +21,7 @@ mod project_scope;
 pub(super) mod projects;
 mod queue;
 mod read;
+mod rule_support;
 mod secrets;
 mod show;
 mod stats;
@@ -33,4 +34,5 @@ pub(super) use events::{change_events, changed_group, deployment_event, refusal_
 pub(super) use host_power::{Confinement, confine};
 pub(super) use project_scope::{check_request, hide_others};
 pub(super) use read::cluster_agents;
+pub(super) use rule_support::require_rule_support;
 pub(super) use secrets::{check_version, no_secret};

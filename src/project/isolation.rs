@@ -11,21 +11,44 @@ use mesita_compose::reader::model::{HostPort, Network, NetworkMode, Port, Protoc
 const ENGINE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
 
 /// What [`isolate`] needs to know.
-pub(super) struct Isolation<'a> {
+pub struct Isolation<'a> {
     /// The new name of the project.
-    pub(super) name: &'a str,
+    pub name: &'a str,
     /// Further TCP ports that the test wants to reach, with their services.
-    pub(super) published: &'a [(String, u16)],
+    pub published: &'a [(String, u16)],
+    /// What the isolated project is for.
+    pub purpose: Purpose,
+}
+
+/// What an isolated project is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A test, which has a cluster of its own.
+    Test,
+    /// A preview, which shares a cluster with production.
+    Preview,
+}
+
+impl Purpose {
+    fn subject(self) -> &'static str {
+        match self {
+            Self::Test => "the test",
+            Self::Preview => "the preview",
+        }
+    }
 }
 
 /// Makes everything that a project creates its own. Returns a warning for each change that its programs may notice.
-pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<String> {
+pub fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     isolation.name.clone_into(&mut project.name);
     replace_container_names(project);
-    publish_ports(project, isolation.published);
-    own_networks(project, &mut warnings);
-    own_volumes(project, &mut warnings);
+    publish_ports(project, isolation);
+    own_networks(project, isolation.purpose, &mut warnings);
+    own_volumes(project, isolation.purpose, &mut warnings);
+    if isolation.purpose == Purpose::Preview {
+        return warnings;
+    }
     for (name, service) in &mut project.services {
         // Each cluster believes that it has the whole machine, so reservations would only keep services from starting.
         service.resources.cpus_reservation = None;
@@ -38,7 +61,7 @@ pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<S
 }
 
 /// The service whose containers have the ports of `name`: the service itself, unless it uses the network of another one.
-pub(super) fn network_owner<'a>(project: &'a Project, name: &'a str) -> &'a str {
+pub fn network_owner<'a>(project: &'a Project, name: &'a str) -> &'a str {
     // The reader refuses cycles, because each such service depends on the other.
     match project.services.get(name).map(|service| &service.networking.mode) {
         Some(NetworkMode::Service(owner)) => network_owner(project, owner),
@@ -69,13 +92,16 @@ fn replace_container_names(project: &mut Project) {
 }
 
 /// Publishes each port that the files or the test name once, on a free port of the loopback address.
-fn publish_ports(project: &mut Project, published: &[(String, u16)]) {
+fn publish_ports(project: &mut Project, isolation: &Isolation<'_>) {
+    let published = isolation.published;
     let mut wanted: BTreeMap<String, BTreeSet<(u16, Protocol)>> = BTreeMap::new();
     for (name, service) in &project.services {
         let networking = &service.networking;
         let ports = wanted.entry(network_owner(project, name).to_owned()).or_default();
         ports.extend(networking.ports.iter().map(|port| (port.container_port, port.protocol)));
-        ports.extend(networking.exposed_ports.iter().map(|port| (port.container_port, port.protocol)));
+        if isolation.purpose == Purpose::Test {
+            ports.extend(networking.exposed_ports.iter().map(|port| (port.container_port, port.protocol)));
+        }
         ports.extend(
             published
                 .iter()
@@ -110,7 +136,7 @@ fn publish_ports(project: &mut Project, published: &[(String, u16)]) {
 }
 
 /// Makes each network a plain bridge network of the project, with addresses that the engine chooses.
-fn own_networks(project: &mut Project, warnings: &mut Vec<String>) {
+fn own_networks(project: &mut Project, purpose: Purpose, warnings: &mut Vec<String>) {
     // Several keys can mean the same network.
     let mut names = BTreeMap::new();
     for (key, network) in &mut project.networks {
@@ -119,7 +145,8 @@ fn own_networks(project: &mut Project, warnings: &mut Vec<String>) {
         }
         if network.is_external {
             warnings.push(format!(
-                "the test uses a new network instead of the external network {}",
+                "{} uses a new network instead of the external network {}",
+                purpose.subject(),
                 network.name
             ));
         }
@@ -150,7 +177,7 @@ fn own_networks(project: &mut Project, warnings: &mut Vec<String>) {
 }
 
 /// Makes each volume one of the project. It keeps options only if they mount memory, or a folder, about which `folders` decides.
-fn own_volumes(project: &mut Project, warnings: &mut Vec<String>) {
+fn own_volumes(project: &mut Project, purpose: Purpose, warnings: &mut Vec<String>) {
     let mut names = BTreeMap::new();
     for (key, volume) in &mut project.volumes {
         let is_memory = volume.driver_options.get("type").is_some_and(|kind| kind == "tmpfs");
@@ -158,7 +185,11 @@ fn own_volumes(project: &mut Project, warnings: &mut Vec<String>) {
         let is_elsewhere =
             !volume.driver_options.is_empty() || volume.driver.as_ref().is_some_and(|name| name != "local");
         if volume.is_external || is_elsewhere && !keeps_options {
-            warnings.push(format!("the test uses an empty volume instead of volume {}", volume.name));
+            warnings.push(format!(
+                "{} uses an empty volume instead of volume {}",
+                purpose.subject(),
+                volume.name
+            ));
             volume.is_external = false;
             volume.driver = None;
             volume.driver_options = BTreeMap::new();
@@ -173,14 +204,15 @@ mod tests {
     use mesita_compose::apps;
     use serde_json::json;
 
-    use super::super::options::project_of;
     use super::*;
+    use crate::fixtures_tests::project_of;
 
     /// The isolated project, its warnings, and its apps as text.
     fn isolated(text: &str) -> (Project, Vec<String>, String) {
         let mut project = project_of(text);
         let published = [("db".to_owned(), 5432)];
-        let warnings = isolate(&mut project, &Isolation { name: "t1", published: &published });
+        let warnings =
+            isolate(&mut project, &Isolation { name: "t1", published: &published, purpose: Purpose::Test });
         let mapped = apps::apps(&project, &BTreeMap::new(), &apps::Options::default()).expect("apps");
         assert_eq!((mapped.requirements, mapped.warnings), (Vec::new(), Vec::new()));
         (project, warnings, json!(mapped.apps).to_string())
