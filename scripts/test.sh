@@ -107,7 +107,10 @@ finish_beside simulator || code=$?
 # first panic or error, which is usually the cause, and the last one, which has a property test's minimal input. If there
 # is neither, it shows the test's last lines.
 failure_messages() {
-    awk -v max_tests=15 -v max_lines=6 -v max_columns=200 '
+    # The fewer tests have failed, the more lines each one gets.
+    local failed
+    failed=$(cat "$@" | grep -c '^test .* FAILED$' || true)
+    awk -v max_tests=15 -v max_lines=$((failed <= 2 ? 30 : 6)) -v max_columns=200 '
         function indented(line) {
             return "    " (length(line) > max_columns ? substr(line, 1, max_columns) "..." : line) "\n"
         }

@@ -172,7 +172,8 @@ fn a_command_that_only_trips_over_its_own_interruption_is_no_finding() {
     shop.expect(shop.command(&flags, "get lock; get unlock"), 125, &texts);
 }
 
-#[test]
+// An overloaded machine can add a run or slow a request down, which changes the verdict.
+#[test(alone)]
 fn a_failure_that_does_not_repeat_and_a_fault_that_hits_nothing_are_named() {
     let Some(shop) = Shop::with(&[
         ("notes", "printf 'GET / HTTP/1.0\\n\\n' | busybox nc db 80"),
