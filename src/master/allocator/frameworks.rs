@@ -182,6 +182,12 @@ impl Allocator {
         }
     }
 
+    /// Whether any other framework wants offers.
+    #[must_use]
+    pub fn has_competitor(&self, id: &FrameworkId) -> bool {
+        self.roles.in_order(false).any(|(_, other)| other != id)
+    }
+
     /// Roles for which a framework suppressed offers.
     #[must_use]
     pub fn suppressed(&self, id: &FrameworkId) -> BTreeSet<Role> {

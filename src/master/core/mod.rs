@@ -59,6 +59,7 @@ mod monitoring;
 #[cfg(test)]
 mod names_tests;
 mod nodes;
+mod offer_expiry;
 mod offers;
 mod operations;
 mod operator;

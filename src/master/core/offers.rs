@@ -79,7 +79,7 @@ impl Master {
         let mut events: BTreeMap<FrameworkId, Vec<v1::Offer>> = BTreeMap::new();
         for grant in self.allocator.allocate(now.mono) {
             let framework_id = grant.framework_id.clone();
-            match self.make_offer(&grant) {
+            match self.make_offer(&grant, now.mono) {
                 Some(offer) => events.entry(framework_id).or_default().push(offer),
                 // The framework has disconnected, or the agent is gone.
                 None => self.release(&grant, None, now),
@@ -92,7 +92,7 @@ impl Master {
         }
     }
 
-    fn make_offer(&mut self, grant: &Grant) -> Option<v1::Offer> {
+    fn make_offer(&mut self, grant: &Grant, now: Mono) -> Option<v1::Offer> {
         let framework =
             self.frameworks.get_mut(&grant.framework_id).filter(|framework| framework.conn.is_some())?;
         let agent = self.agents.get_mut(&grant.agent_id)?;
@@ -100,6 +100,7 @@ impl Master {
         framework.offers.insert(id.clone());
         agent.offers.insert(id.clone());
         let message = offer_message(&id, grant, agent, Some(framework), &self.maintenance);
+        self.offer_expiry.add(id.clone(), now);
         self.offers.insert(id, grant.clone());
         if message.unavailability.is_some() {
             self.inverse_offers.plan_check(&grant.agent_id, Mono::default());
@@ -132,6 +133,7 @@ impl Master {
     /// Ends an offer. Its resources stay charged to the framework.
     pub(super) fn end_offer(&mut self, id: &OfferId) -> Option<Offer> {
         let offer = self.offers.remove(id)?;
+        self.offer_expiry.remove(id, &offer.framework_id);
         if let Some(framework) = self.frameworks.get_mut(&offer.framework_id) {
             framework.offers.remove(id);
         }

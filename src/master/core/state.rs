@@ -20,6 +20,7 @@ use super::ids::Ids;
 use super::inverse_offers::InverseOffers;
 use super::io::{Effect, Input, ReplyId};
 use super::monitoring::Monitoring;
+use super::offer_expiry::OfferExpiry;
 use super::offers::Offers;
 use super::proposals::Proposals;
 use super::silence::Liveness;
@@ -79,6 +80,7 @@ pub struct Master {
     pub(super) liveness: Liveness,
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
+    pub(super) offer_expiry: OfferExpiry,
     pub(super) inverse_offers: InverseOffers,
     pub(super) holds: HoldIndex,
     pub(super) conditions: ReportedConditions,
@@ -117,6 +119,7 @@ impl Master {
             agents,
             frameworks,
             offers: Offers::default(),
+            offer_expiry: OfferExpiry::default(),
             inverse_offers: InverseOffers::default(),
             holds: HoldIndex::default(),
             conditions: ReportedConditions::recover(registry),
@@ -189,6 +192,7 @@ impl Master {
         self.finish_drains(effects);
         self.record_conditions(effects);
         self.allocator.set_awaits_agents(!self.agents.awaited().is_empty());
+        self.expire_offers(now, effects);
         self.update_holds();
         self.make_offers(now, effects);
         self.watch_maintenance(now, effects);
@@ -211,6 +215,7 @@ impl Master {
             self.watch_deadline(),
             self.forget_deadline(),
             self.allocator.next_wakeup(),
+            self.offer_expiry.next_deadline(),
             self.inverse_offers.next_deadline(),
         ];
         frameworks.chain(own).flatten().min()
