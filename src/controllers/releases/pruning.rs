@@ -179,7 +179,18 @@ impl Pruning {
             let spared = spared_volumes(view, &agent_id);
             let mut leftovers = round.leftovers.clone();
             leftovers.volumes.retain(|name| !spared.contains(&name));
-            leftovers.all_volumes &= spared.is_empty();
+            // The request cannot exclude a volume from `all_volumes`. An agent sets such a copy aside soon after it returns.
+            if let Some(volume) = spared.first().filter(|_| leftovers.all_volumes) {
+                if now < round.deadline {
+                    round.agents.insert(agent_id, Some(now.after(RETRY_INTERVAL)));
+                    continue;
+                }
+                leftovers.all_volumes = false;
+                round.problems.push(format!(
+                    "volumes remain on agent {agent_id}, because its copy of {volume} may have writes that no \
+                     other copy has; check `mesita volume copies {volume}`, then run the command again"
+                ));
+            }
             // The project has a record and the framework an id, because this agent has run its tasks.
             let request = Prune {
                 project: view

@@ -8,6 +8,7 @@ use mesita_api::copies::{
     CopyContents, CopyMetadata, Disposal, Expected, ReportedCopy, Stamp, Survey, VOLUME_CLAIMS, VolumeClaim,
 };
 use mesita_api::marathon::MarathonError;
+use mesita_api::projects::{Leftovers, ProjectChange, Pruned, Removal, Verdict};
 use mesita_api::repositories::{RepositoryAnswer, RepositoryReport};
 use mesita_api::transfers::{OperationRequest, TransferRequest};
 use mesita_api::v1;
@@ -19,6 +20,7 @@ use mesita_state::Command;
 use serde_json::{Value, json};
 
 use super::operations::{DONE, cluster, move_to, store};
+use super::releases::{apply, service};
 use crate::core::departures_tests::{Nodes, database};
 use crate::core::script_tests::{app, seconds};
 use crate::core::{Effect, Input};
@@ -805,4 +807,51 @@ fn a_restore_takes_only_the_volumes_along_to_which_one_service_writes() {
         "{undone}"
     );
     assert_eq!(undone["phase"], "done");
+}
+
+/// The project `shop` has run on `a`, which has an old copy of another volume that it cannot set aside.
+fn removal_beside_an_undecided_copy() -> (Disks, u64) {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    for instances in [1, 0] {
+        let mut pinned = service("web", instances, "");
+        pinned.app["constraints"] = json!([["hostname", "LIKE", "(node-)?a"]]);
+        disks.nodes.script.release(&apply(&[pinned]));
+        disks.run(3);
+        disks.nodes.script.answer_prunes(&Ok(Pruned::default()));
+        assert_eq!(disks.nodes.hosts("/shop/web"), "a".repeat(instances as usize));
+    }
+    disks.set_reachable("a", false);
+    disks.transfer(restore("data", false));
+    assert_eq!(spared_volumes(&disks.nodes.script.core, "agent-a"), ["data"]);
+    disks.fault = |_| Some(OrderState::Failed(TransferError::passing("the disk hangs")));
+    disks.set_reachable("a", true);
+    let leftovers = Leftovers { all_volumes: true, ..Leftovers::default() };
+    let receipt =
+        disks.nodes.script.release(&ProjectChange::Delete(Removal { leftovers, ..Removal::default() }));
+    disks.run(3);
+    (disks, receipt.release)
+}
+
+#[test]
+fn the_removal_of_all_volumes_fails_instead_of_skipping_an_agent_with_an_undecided_copy() {
+    let (mut disks, release) = removal_beside_an_undecided_copy();
+    disks.run(20);
+    let requests = disks.nodes.script.answer_prunes(&Ok(Pruned::default()));
+    assert!(requests.last().is_some_and(|request| !request.leftovers.all_volumes), "{requests:?}");
+    disks.run(1);
+    let Some(Verdict::Failed(failure)) = disks.nodes.script.verdict(release) else { panic!("it succeeded") };
+    assert!(failure.message.contains("volumes remain on agent agent-a"), "{failure}");
+}
+
+#[test]
+fn the_removal_of_all_volumes_waits_until_an_undecided_copy_is_set_aside() {
+    let (mut disks, release) = removal_beside_an_undecided_copy();
+    disks.fault = |_| None;
+    disks.reconnect(&["a"]);
+    disks.run(3);
+    let requests = disks.nodes.script.answer_prunes(&Ok(Pruned::default()));
+    assert!(requests.last().is_some_and(|request| request.leftovers.all_volumes), "{requests:?}");
+    disks.run(1);
+    assert_eq!(disks.nodes.script.verdict(release), Some(Verdict::Succeeded));
 }
