@@ -9,6 +9,7 @@
 //! deployments are in `marathon::core::controllers`.
 
 mod agents;
+mod clock_correction;
 mod command;
 mod instances;
 mod jobs;

@@ -23,6 +23,7 @@ use mesita_state::{AppVersion, State, new_version};
 use serde_json::json;
 
 use super::progress::{JobDefinition, Jobs};
+use crate::clock_correction::is_from_wrong_clock;
 use crate::instances::exit_code;
 use crate::{AppsView, InstanceView, describe};
 
@@ -123,13 +124,21 @@ impl<'a> JobDraft<'a> {
 
     /// The time up to which the schedule is done. A new, changed or resumed schedule owes no runs for earlier times.
     fn done_until(&self) -> Timestamp {
-        let recorded = self.record.map_or(0, |record| record.done_until_ns);
+        let mut recorded = self.record.map_or(0, |record| record.done_until_ns);
         if self.new_timetable().is_some()
             && let Some(entry) = self.state.apps().get(&self.update.job_id)
         {
-            return Timestamp::from_nanos(recorded.max(entry.current.version_ns));
+            recorded = recorded.max(entry.current.version_ns);
         }
-        Timestamp::from_nanos(recorded)
+        let recorded = Timestamp::from_nanos(recorded);
+        if !is_from_wrong_clock(recorded, self.now) {
+            return recorded;
+        }
+        // The replicated state never lowers the recorded time, so the runs themselves show what is done.
+        let stored = self.record.iter().flat_map(|record| &record.runs).map(|run| read_run(run).due.0);
+        let done = stored.chain(self.runs.iter().map(|run| run.due.0)).filter(|due| *due <= self.now);
+        let max_delay_ns = i64::try_from(MAX_DELAY.as_nanos()).unwrap_or_default();
+        done.fold(Timestamp::from_nanos(self.now.nanos() - max_delay_ns), Timestamp::max)
     }
 
     /// The text that stands for the times of the job, if its record has another one.

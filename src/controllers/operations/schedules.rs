@@ -25,6 +25,7 @@ use super::records::RecordsDraft;
 use super::repositories::declared_format;
 use super::transfer_plan::{begin_transfer, checked_store, refused};
 use super::volume_groups::{Grouping, group_problem, volume_group};
+use crate::clock_correction::is_from_wrong_clock;
 use crate::replicas::{is_primary, is_up, replica_volumes};
 use crate::{ClusterView, VolumesView};
 
@@ -236,6 +237,14 @@ fn report_unreadable_times(
     draft.if_changed()
 }
 
+/// The update after which the next backup of a schedule is the first one after `now`.
+fn restart_schedule(view: &dyn ClusterView, volume: &str, number: u32, now: Timestamp) -> RecordsDraft {
+    let mut draft = RecordsDraft::new(view.state());
+    let schedules = &mut draft.volume(view.records(), volume).schedules;
+    schedules.iter_mut().filter(|one| one.number == number).for_each(|one| one.done_until = Time(now));
+    draft
+}
+
 /// Begins the backup that is due the longest, or records why it cannot begin. One backup makes up for all missed times.
 pub(super) fn advance_schedules(
     view: &dyn VolumesView,
@@ -246,6 +255,9 @@ pub(super) fn advance_schedules(
     for (name, _, schedule) in all_schedules(view) {
         if schedule.declared.as_ref().is_some_and(|declared| declared.is_blocked) {
             continue;
+        }
+        if is_from_wrong_clock(schedule.done_until.0, now.wall) {
+            return Some(restart_schedule(view, name, schedule.number, now.wall));
         }
         if let Some(due) = next_backup(schedule) {
             times.push((due, name.clone(), schedule.clone()));

@@ -101,3 +101,17 @@ fn a_cleanup_that_is_given_up_is_reported() {
     harness.pass(8 * 24 * 3_600);
     harness.assert_warned_once("gave up trying to remove the temporary transfer files on b");
 }
+
+#[test]
+fn backups_continue_after_a_clock_that_was_far_ahead_is_corrected() {
+    let mut harness = scheduled();
+    let correct = harness.context.now.wall;
+    harness.pass(90 * 86_400);
+    harness.finish_orders();
+    harness.context.now.wall = correct;
+    for _ in 0..3 {
+        harness.pass(60);
+        harness.finish_orders();
+    }
+    assert_eq!(Vec::from_iter(all_backups(&harness.cluster).iter().map(|backup| backup.number)), [2, 3]);
+}

@@ -100,3 +100,17 @@ fn an_unreadable_run_does_not_begin_again() {
     harness.pass(1);
     assert!(harness.cluster.state.jobs().by_id().get("/job").is_none());
 }
+
+#[test]
+fn runs_continue_once_each_after_a_clock_that_was_far_ahead_is_corrected() {
+    let (mut harness, _) = running(json!({}));
+    let correct = harness.context.now.wall;
+    harness.pass(90 * 86_400);
+    let before = outcomes(&harness).expect("a job").len();
+    harness.context.now.wall = correct;
+    for _ in 0..12 {
+        harness.pass(15);
+    }
+    // The first of the three times is already recorded as missed.
+    assert_eq!(outcomes(&harness).expect("a job").len(), before + 2);
+}

@@ -198,13 +198,15 @@ impl Schedule {
     fn take(&self, now: Timestamp) -> std::io::Result<()> {
         let (index, bytes) = take(&self.registry, now);
         files::write_private(&self.directory, &name_of(now, index), &bytes)?;
-        keep_newest(&self.directory, self.settings.keep)
+        keep_newest(&self.directory, self.settings.keep, now)
     }
 }
 
 /// Removes all but the newest `keep` snapshots.
-fn keep_newest(directory: &Path, keep: usize) -> std::io::Result<()> {
-    let names = names_in(directory)?;
+fn keep_newest(directory: &Path, keep: usize, now: Timestamp) -> std::io::Result<()> {
+    let mut names = names_in(directory)?;
+    // Snapshots that are dated after `now` were taken before the clock was set back, so they are the oldest.
+    names.sort_by_key(|name| taken_at(name) <= Some(now));
     names[..names.len().saturating_sub(keep)].iter().try_for_each(|name| files::remove(&directory.join(name)))
 }
 
@@ -259,9 +261,22 @@ mod tests {
         for name in names.iter().map(String::as_str).chain(["notes.txt"]) {
             std::fs::write(folder.path().join(name), b"").expect("written");
         }
-        keep_newest(folder.path(), 2).expect("removed");
+        keep_newest(folder.path(), 2, Timestamp::from_nanos(i64::MAX)).expect("removed");
         assert_eq!(names_in(folder.path()).expect("readable"), [names[1].clone(), names[0].clone()]);
         assert!(folder.path().join("notes.txt").exists());
-        keep_newest(&folder.path().join("none"), 2).expect("nothing to do");
+        keep_newest(&folder.path().join("none"), 2, Timestamp::default()).expect("nothing to do");
+    }
+
+    #[test]
+    fn snapshots_from_before_the_clock_was_set_back_do_not_displace_a_new_one() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let at = |seconds: i64| Timestamp::from_nanos(seconds * 1_000_000_000);
+        let now = at(1_800_000_000);
+        let names = [name_of(at(1_900_000_000), 1), name_of(at(1_900_000_001), 2), name_of(now, 3)];
+        for name in &names {
+            std::fs::write(folder.path().join(name), b"").expect("written");
+        }
+        keep_newest(folder.path(), 2, now).expect("removed");
+        assert_eq!(names_in(folder.path()).expect("readable"), [names[2].clone(), names[1].clone()]);
     }
 }

@@ -16,6 +16,7 @@ use super::cipher::Cipher;
 use super::files::{id_of, list_in, path_of};
 use super::index::Index;
 use super::lock::{Lock, LockKind};
+use super::order;
 use super::parent::Indexed;
 use super::repository::{Destination, Repository, under_lock};
 use super::source::{Source, SourceVolume};
@@ -235,7 +236,7 @@ pub fn publish(
     report: &mut RepositoryReport,
 ) -> Result<DataSize> {
     let earlier_lock = draft.map(|draft| draft.lock);
-    let SpooledSnapshot { file: snapshot, size } = SpooledSnapshot::read(spool)?;
+    let SpooledSnapshot { file: mut snapshot, size } = SpooledSnapshot::read(spool)?;
     let locked = destination.lock(destination.unlock()?, LockKind::Shared, meter)?;
     if let Some(lock) = earlier_lock {
         lock.release();
@@ -260,6 +261,9 @@ pub fn publish(
             .iter()
             .any(|known| known.tags.contains_all(&snapshot.tags) && known.tree == snapshot.tree)
         {
+            if let Some(last) = snapshots.last() {
+                order::place_after(&mut snapshot, last);
+            }
             repository.save(FileType::Snapshot, &snapshot)?;
         }
         report.added_bytes = snapshot.summary.as_ref().map(|summary| summary.data_added_packed);

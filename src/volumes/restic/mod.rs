@@ -30,6 +30,7 @@ mod index;
 mod keys;
 mod lock;
 mod nodes;
+mod order;
 mod parent;
 mod prune;
 mod reader;

@@ -118,7 +118,7 @@ impl Repository {
                 None => tracing::warn!(repository = %self.name, snapshot = %id, "a snapshot file is corrupt"),
             }
         }
-        all.sort_by_key(|snapshot| snapshot.time.timestamp());
+        super::order::sort(&mut all);
         Ok(all)
     }
 

@@ -204,3 +204,26 @@ fn a_file_with_the_content_of_an_empty_tree_survives_pruning() {
         fixture.back_up(new).unwrap();
     }
 }
+
+#[test]
+fn the_latest_snapshot_is_the_last_one_written_even_if_the_clock_was_wrong() {
+    let fixture = Fixture::new();
+    for (tag, year) in [("one", 2030), ("two", 2040), ("three", 2031), ("four", 2032), ("five", 2020)] {
+        fixture.write("version", tag);
+        let draft = fixture.upload(tag).unwrap();
+        let spool = fixture.capture(&draft).unwrap();
+        let path = spool.join("snapshot.json");
+        let mut spooled: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        spooled["file"]["time"] = format!("{year}-01-01T00:00:00+00:00").into();
+        fs::write(path, spooled.to_string()).unwrap();
+        fixture.publish(&spool, Some(draft)).unwrap();
+        // A repeated upload adds no snapshot.
+        fixture.publish(&spool, None).unwrap();
+
+        let root = fixture.empty("restored");
+        let mut latest = SnapshotReader::new(fixture.destination.clone(), None);
+        contents::unpack(&mut latest, &[("data".to_owned(), root.clone())], &fixture.meter).unwrap();
+        assert_eq!(fs::read_to_string(root.join("version")).unwrap(), tag);
+    }
+    assert_eq!(fs::read_dir(fixture.repository.join("snapshots")).unwrap().count(), 5);
+}
