@@ -32,6 +32,7 @@ const MIN_FREE_DESCRIPTORS: usize = 12;
 /// Runs the program and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
+    crate::commands::with::watch_if_asked();
     mesita_os::open_files::raise();
     if let Some(arguments) = launcher_arguments() {
         return mesita_agent::containerizer::launcher::main(arguments);

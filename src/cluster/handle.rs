@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::faults::{EndedTasks, SurvivingTasks};
 use super::logs::{Logs, written_last};
 use super::waits::RunningSince;
-use super::watchdog::Watchdog;
+use super::watchdog::watch_if_asked;
 use super::{Builder, ClusterError, Executor};
 
 /// How long the agents may take to register.
@@ -395,7 +395,7 @@ async fn run_node(
             return Err(failure);
         }
     };
-    let watchdog = Watchdog::start(node.data_dir(), executor, node.machines());
+    let watchdog = mesita_node::watchdog::Watchdog::start(&node, executor, watch_if_asked);
     let registered = node.wait_for_agents(AGENTS_DEADLINE).await.map_err(|registered| ClusterError::Agents {
         registered,
         wanted,

@@ -1,33 +1,4 @@
-//! Cleans up after a cluster whose program exits without stopping it.
-//!
-//! The watchdog is a second process of the same binary, so tests do not need a `mesita` binary. It reads from a pipe
-//! that the cluster's thread holds open. A byte dismisses the watchdog; end-of-file without a byte means that the
-//! program has exited. If the cluster has virtual hosts, the watchdog's standard output is their user namespace, by which
-//! it finds all their processes.
-
-use std::ffi::OsString;
-use std::io::{self, Read as _, Write as _};
-use std::os::fd::AsFd as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::time::Duration;
-
-use mesita_agent::containerizer::Leftovers;
-use mesita_hosts::Machines;
-use mesita_node::{DirectoryUse, reap_directories, reap_processes};
-use mesita_os::owner::{self, Owner};
-use mesita_os::{namespaces, second_process};
-
-use super::Executor;
-
-/// Turns a process into a watchdog. The value is [`WITH_CONTAINERS`] or [`WITHOUT_CONTAINERS`], followed by the data
-/// directory.
-const VARIABLE: &str = "MESITA_WATCHDOG";
-const WITH_CONTAINERS: &str = "docker:";
-const WITHOUT_CONTAINERS: &str = "process:";
-/// A killed process closes its pipes before all its threads have exited.
-const END_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-const MAX_END_CHECKS: u32 = 1_000;
+//! Lets any program that links the library act as the watchdog of its own clusters.
 
 ctor::declarative::ctor! {
     #[ctor(unsafe)]
@@ -36,92 +7,10 @@ ctor::declarative::ctor! {
     }
 }
 
-/// The watchdog of a running cluster.
-pub(super) struct Watchdog(Child);
-
-impl Watchdog {
-    /// `None` if the cluster needs no watchdog, or cannot have one.
-    pub(super) fn start(data_dir: &Path, executor: Executor, machines: Option<&Machines>) -> Option<Self> {
-        let mut argument = OsString::from(match executor {
-            Executor::Fake => return None,
-            Executor::Process => WITHOUT_CONTAINERS,
-            Executor::Docker => WITH_CONTAINERS,
-        });
-        argument.push(data_dir);
-        let output = match machines {
-            Some(machines) => machines.user_namespace().map(Stdio::from).map_err(io::Error::other),
-            None => Ok(Stdio::null()),
-        };
-        match output.and_then(|output| second_process::start(watch_if_asked, VARIABLE, &argument, output)) {
-            Ok(child) => Some(Self(child)),
-            Err(error) => {
-                tracing::warn!(%error, "cannot start the watchdog; if this program is killed, its tasks keep running until \
-                     you run `mesita reap`");
-                None
-            }
-        }
-    }
-
-    /// Tells the watchdog that the cluster has stopped normally, and waits for the watchdog to exit.
-    pub(super) fn dismiss(mut self) {
-        let told = self.0.stdin.take().map_or(Ok(()), |mut pipe| pipe.write_all(b"."));
-        let ended = self.0.wait();
-        if let Err(error) = told.and(ended) {
-            tracing::debug!(%error, "the watchdog exited early");
-        }
-    }
-}
-
-fn watch_if_asked() {
-    let Some(argument) = second_process::argument(VARIABLE) else { return };
-    let argument = argument.to_string_lossy();
-    let (has_containers, data_dir) = match argument.strip_prefix(WITH_CONTAINERS) {
-        Some(data_dir) => (true, data_dir),
-        None => (false, argument.trim_start_matches(WITHOUT_CONTAINERS)),
-    };
-    let is_dismissed = io::stdin().read_exact(&mut [0]).is_ok();
-    // Nobody is left to read an error. The next test, or `mesita reap`, finds what stays.
-    let has_failed = !is_dismissed && clean_up(data_dir.into(), has_containers).is_err();
-    second_process::exit(has_failed.into());
-}
-
-fn clean_up(data_dir: PathBuf, has_containers: bool) -> io::Result<()> {
-    let killed = namespaces::kill_all_in(io::stdout().as_fd());
-    let here = owner::place();
-    for _ in (0..MAX_END_CHECKS).take_while(|_| owner::look(&data_dir, &here) == Owner::Runs) {
-        std::thread::sleep(END_CHECK_INTERVAL);
-    }
-    // A later cluster may have taken the directory over. These locks keep one from doing so meanwhile.
-    let DirectoryUse::Stopped(_locks) = DirectoryUse::check(&data_dir).map_err(io::Error::other)? else {
-        return Ok(());
-    };
-    let leftovers = Leftovers::StoppedNode(data_dir.clone());
-    let ended = reap_processes(&leftovers, false);
-    let _removed_groups = mesita_os::cgroup::end_dead(false);
-    // If this fails, the directory is kept: the containers may still use it, and the next cleanup finds them through it.
-    if has_containers {
-        remove_containers(&leftovers)?;
-    }
-    killed?;
-    ended?;
-    match reap_directories(Some(&data_dir), false).pop() {
-        Some((_, Some(problem))) => Err(io::Error::other(problem)),
-        _ => Ok(()),
-    }
-}
-
-#[cfg(feature = "docker")]
-fn remove_containers(leftovers: &Leftovers) -> io::Result<()> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let reaper = mesita_docker::containerizer::Reaper::default();
-        Box::pin(reaper.reap(leftovers, false)).await.map_err(io::Error::other)?;
+pub(super) fn watch_if_asked() {
+    mesita_node::watchdog::watch_if_asked(async |_| {
         #[cfg(feature = "compose")]
-        Box::pin(mesita_testkit::remove_abandoned_projects()).await.map_err(io::Error::other)?;
+        Box::pin(mesita_testkit::remove_abandoned_projects()).await.map_err(std::io::Error::other)?;
         Ok(())
-    })
-}
-
-#[cfg(not(feature = "docker"))]
-fn remove_containers(_: &Leftovers) -> io::Result<()> {
-    Ok(())
+    });
 }

@@ -42,6 +42,8 @@ mod start;
 mod tls_api;
 mod traffic;
 mod virtual_hosts;
+#[doc(hidden)]
+pub mod watchdog;
 #[cfg(feature = "tls")]
 mod worker_node;
 #[cfg(all(test, feature = "tls"))]

@@ -216,6 +216,21 @@ fn tasks_share_a_temporary_cluster_until_the_last_one_ends() {
 }
 
 #[test]
+fn a_killed_with_leaves_no_containers_or_anonymous_volumes() {
+    let Some(shop) = shop() else { return };
+    shop.save(&json!({ "services": { "db": shop.service(SLEEP, json!({ "volumes": ["/data"] })) } }));
+    let mut with = Foreground::start(shop.command(&["with", "compose.yaml"])).0;
+    let container = shop.containers("db").remove(0);
+    let mut mounts = container["Mounts"].as_array().expect("mounts").iter();
+    let volume = format!("/volumes/{}", mounts.find_map(|mount| mount["Name"].as_str()).expect("a volume"));
+    with.0.kill().expect("killed");
+    with.0.wait().expect("our own child");
+    wait_for("the watchdog's cleanup", || {
+        (shop.containers("db").is_empty() && engine("GET", &volume, b"").0 == 404).then_some(())
+    });
+}
+
+#[test]
 fn with_runs_in_parallel_unless_data_is_shared() {
     let Some(shop) = shop() else { return };
     let with = |file: &str| Foreground::start(shop.command(&["with", file])).0;

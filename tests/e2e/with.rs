@@ -115,6 +115,21 @@ fn without_a_command_it_ends_with_its_input() {
 }
 
 #[test]
+fn nothing_is_left_after_it_is_killed() {
+    let run_id = own("killed");
+    let (mut child, ready) = around_a_pipe(&run_id);
+    let app = br#"{ "id": "/sleep", "cmd": "setsid sleep 1001 & exec sleep 1000", "cpus": 0.1, "mem": 32 }"#;
+    let marathon = ready["marathon"].as_str().expect("a URL");
+    assert_eq!(request(marathon, "POST", "/v2/apps", &[("Content-Type", "application/json")], app).0, 201);
+    wait_for("the task", || {
+        processes_of(&run_id).iter().any(|line| line.trim_end().ends_with(" sleep 1001")).then_some(())
+    });
+    child.kill().expect("killed");
+    child.wait().expect("our own child");
+    nothing_is_left(&run_id);
+}
+
+#[test]
 fn it_ends_with_its_parent() {
     let run_id = own("parent");
     // The shell is the parent process. The pipe that is its input stays open all the time.

@@ -1,7 +1,8 @@
 //! `mesita with`: runs a command against a temporary cluster.
 //!
 //! The cluster uses free ports and temporary directories. It stops when the command exits, when the process that
-//! started `with` exits, or, without a command, when standard input closes. The caller therefore never has to clean up.
+//! started `with` exits, or, without a command, when standard input closes. If `with` is killed, a watchdog process cleans
+//! up. The caller therefore never has to.
 //!
 //! With `--isolate`, the project runs as an isolated test project (`mesita_testkit`). With `--driver`, standard input
 //! carries requests from the Python package: for Compose projects (`driver`) or, with `--virtual-hosts`, for programs on
@@ -19,6 +20,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit};
 use mesita_hosts::Machines;
 use mesita_node::settings::{NodeCommand, Settings};
+use mesita_node::watchdog::{self, Watchdog};
 use mesita_node::{Embedding, Node};
 use mesita_os::watched::Parent;
 use mesita_project::apply::{DeploymentPlan, MIN_RUN_TIME};
@@ -139,7 +141,11 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
         },
         None => Vec::new(),
     };
+    // The process executor also runs containers.
+    let has_containers = !arguments.fake && !arguments.virtual_hosts;
+    let executor = if has_containers { Executor::Docker } else { config.executor };
     let mut node = start_node(config, &arguments, printer).await.map_err(as_own_failure)?;
+    let watchdog = Watchdog::start(&node, executor, watch_if_asked);
     let volumes = TemporaryVolumes::in_directory(node.data_dir());
     volumes.give_to(&mut plan.apps);
     // The command may deploy a compose project, too.
@@ -152,7 +158,20 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     if may_have_volumes && let Err(error) = volumes.remove().await {
         printer.error(&error);
     }
+    if let Some(watchdog) = watchdog {
+        watchdog.dismiss();
+    }
     outcome.map_err(as_own_failure)
+}
+
+/// Runs the watchdog of a `with` and exits, if this process was started as one.
+pub(crate) fn watch_if_asked() {
+    watchdog::watch_if_asked(async |data_dir| {
+        let projects = Box::pin(mesita_testkit::remove_abandoned_projects()).await;
+        let volumes = Box::pin(TemporaryVolumes::in_directory(data_dir).remove()).await;
+        projects.map_err(std::io::Error::other)?;
+        volumes.map_err(std::io::Error::other)
+    });
 }
 
 async fn start_node(config: NodeConfig, arguments: &With, printer: Printer) -> Result<Node, ClientError> {
