@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use mesita_api::interfaces::ByteStream;
 use mesita_base::future::BoxFuture;
+use mesita_crypto::proxy::Outbound;
 use mesita_crypto::tls_client::ServerStream;
 use tower_service::Service;
 
@@ -24,7 +24,7 @@ pub trait Dialer: Debug + Send + Sync {
 /// The source of a client's connections.
 #[derive(Clone, Debug)]
 pub(super) enum Connector {
-    Tcp(HttpConnector),
+    Tcp(Outbound),
     Dialer(Arc<dyn Dialer>),
 }
 
@@ -41,7 +41,7 @@ impl Service<Uri> for Connector {
         let connector = self.clone();
         Box::pin(async move {
             let stream: Box<dyn ServerStream> = match connector {
-                Self::Tcp(mut tcp) => Box::new(tcp.call(url).await?.into_inner()),
+                Self::Tcp(mut tcp) => tcp.call(url).await?.into_inner(),
                 Self::Dialer(dialer) => Box::new(dialer.dial().await?),
             };
             Ok(TokioIo::new(stream))

@@ -36,6 +36,10 @@ fn problem(name: &str) -> Value {
 }
 
 fn start_node(folder: &std::path::Path, url: &str, arguments: &[&str]) -> Node {
+    Node::of(&folder.join("node"), &mut node_command(folder, url, arguments))
+}
+
+fn node_command(folder: &std::path::Path, url: &str, arguments: &[&str]) -> std::process::Command {
     let [data, authority, log] = ["node", "authority.pem", "log"].map(|name| folder.join(name));
     let mut command = command(&data, arguments);
     command.env("MESITA_INGRESS_HTTP_ADDR", free_address(1).to_string());
@@ -43,7 +47,15 @@ fn start_node(folder: &std::path::Path, url: &str, arguments: &[&str]) -> Node {
     command
         .env("MESITA_INGRESS_ACME_AUTHORITY", authority)
         .env("MESITA_INGRESS_ACME_DIRECTORY", format!("{url}/dir"));
-    Node::of(&data, command.stderr(File::create(log).expect("a file")))
+    command.stderr(File::create(log).expect("a file"));
+    command
+}
+
+fn publish(node: &Node, name: &str) {
+    let labels = json!({ "HAPROXY_0_VHOST": format!("{name}.example") });
+    let app = json!({ "id": name, "cmd": "true", "instances": 0, "labels": labels }).to_string();
+    let json = [("Content-Type", "application/json")];
+    assert_eq!(request(&node.master(), "POST", "/v2/apps", &json, app.as_bytes()).0, 201);
 }
 
 impl AcmeScript {
@@ -65,13 +77,6 @@ impl AcmeScript {
                 );
         let node = start_node(folder.path(), &url, &["--bootstrap"]);
         Self { node, listener, tls: Arc::new(tls.expect("a certificate")), url, folder }
-    }
-
-    fn publish(&self, name: &str) {
-        let labels = json!({ "HAPROXY_0_VHOST": format!("{name}.example") });
-        let app = json!({ "id": name, "cmd": "true", "instances": 0, "labels": labels }).to_string();
-        let json = [("Content-Type", "application/json")];
-        assert_eq!(request(&self.node.master(), "POST", "/v2/apps", &json, app.as_bytes()).0, 201);
     }
 
     /// Answers the next request, which must be for this path, and returns its body. Serves the directory and nonces before it.
@@ -137,20 +142,20 @@ impl AcmeScript {
 #[test]
 fn a_forgotten_account_is_replaced_and_a_rate_limit_is_obeyed() {
     let acme = AcmeScript::start();
-    acme.publish("shop");
+    publish(&acme.node, "shop");
     acme.create_account("first");
     acme.refuse("/order", 400, "accountDoesNotExist");
     acme.create_account("second");
     acme.refuse("/order", 429, "rateLimited");
     acme.await_log(["retrying in 120 min", "the detail of rateLimited"]);
-    acme.publish("blog");
+    publish(&acme.node, "blog");
     assert_eq!(decoded(&acme.refuse("/order", 429, "rateLimited")["protected"])["kid"], "second");
 }
 
 #[test]
 fn a_rate_limit_outlives_the_leader_that_has_met_it() {
     let mut acme = AcmeScript::start();
-    acme.publish("shop");
+    publish(&acme.node, "shop");
     acme.create_account("first");
     acme.refuse("/order", 429, "rateLimited");
     acme.await_log(["retrying in 120 min", "the detail of rateLimited"]);
@@ -163,14 +168,14 @@ fn a_rate_limit_outlives_the_leader_that_has_met_it() {
 #[test]
 fn a_server_that_binds_accounts_gets_the_key_from_a_secret() {
     let acme = AcmeScript::start();
-    acme.publish("shop");
+    publish(&acme.node, "shop");
     acme.refuse("/account", 403, "externalAccountRequired");
     acme.await_log([
         "failed to obtain a certificate for shop.example",
         "in the secret ingress/acme/external-account",
     ]);
     set_secret(&acme.node, "ingress/acme/external-account", "customer:c2VjcmV0\n");
-    acme.publish("blog");
+    publish(&acme.node, "blog");
     let account = decoded(&acme.create_account("first")["payload"]);
     assert_eq!(decoded(&account["externalAccountBinding"]["protected"])["kid"], "customer");
 }
@@ -191,7 +196,25 @@ fn a_young_certificate_is_renewed_when_its_server_asks_for_that() {
     acme.create_account("first");
     let window = json!({ "start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z" });
     acme.answer("/renewal/", 200, "Retry-After: 7200", &json!({ "suggestedWindow": window }));
-    acme.publish("shop");
+    publish(&acme.node, "shop");
     assert!(decoded(&acme.refuse("/order", 409, "alreadyReplaced")["payload"])["replaces"].is_string());
     assert!(decoded(&acme.refuse("/order", 429, "rateLimited")["payload"])["replaces"].is_null());
+}
+
+#[test]
+fn requests_to_the_server_use_the_proxy_of_the_node() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let own = rcgen::generate_simple_self_signed(["acme.invalid".to_owned()]).expect("signed");
+    fs::write(folder.path().join("authority.pem"), own.cert.pem()).expect("written");
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    proxy.set_nonblocking(true).expect("set");
+    let mut command = node_command(folder.path(), "https://acme.invalid", &["--bootstrap"]);
+    command.env("HTTPS_PROXY", format!("http://{}", proxy.local_addr().expect("bound"))).env("NO_PROXY", "");
+    let node = Node::of(&folder.path().join("node"), &mut command);
+    publish(&node, "shop");
+    let (socket, _) = wait_for("a request to the proxy", || proxy.accept().ok());
+    socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(DEADLINE))).expect("set");
+    let mut line = String::new();
+    BufReader::new(socket).read_line(&mut line).expect("read");
+    assert!(line.starts_with("CONNECT acme.invalid:443 "), "{line}");
 }

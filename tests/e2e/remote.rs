@@ -1,7 +1,8 @@
 //! Tests remote access: the TLS listener, `ssh://` addresses and contexts.
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -93,6 +94,40 @@ fn a_context_reaches_only_its_own_cluster_and_only_with_a_token() {
     );
     assert_says(as_user(home, &["context", "rm", "shop"], ""), true, "removed");
     assert_says(as_user(home, &["context", "ls", "-q"], ""), true, "default");
+}
+
+#[test]
+fn a_client_reaches_its_cluster_through_a_corporate_proxy() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (node, port) = node_with_tls(folder.path(), &[]);
+    let (_, authority) = cli(&node, &["context", "authority"]);
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mut status = program();
+    status.args([
+        "cluster",
+        "status",
+        "--addr",
+        &format!("https://cluster.invalid:5443#{}", authority.trim()),
+    ]);
+    status.env("MESITA_TOKEN", admin_token(&node)).env("NO_PROXY", "");
+    status.env("HTTPS_PROXY", format!("http://{}", proxy.local_addr().expect("bound")));
+    std::thread::spawn(move || {
+        for mut client in proxy.incoming().flatten() {
+            let (mut reader, mut head) = (BufReader::new(client.try_clone().expect("cloned")), String::new());
+            while reader.read_line(&mut head).expect("read") > 2 {}
+            assert!(head.starts_with("CONNECT cluster.invalid:5443 "), "{head}");
+            let mut server = TcpStream::connect(("127.0.0.1", port)).expect("connected");
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").expect("written");
+            let mut responses = server.try_clone().expect("cloned");
+            std::thread::spawn(move || std::io::copy(&mut reader, &mut server));
+            std::thread::spawn(move || std::io::copy(&mut responses, &mut client));
+        }
+    });
+    let output = status.output().expect("it ends");
+    assert!(
+        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("leader"),
+        "{output:?}"
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ use lzma_rust2::XzReader;
 use mesita_api::fetch::{ArchiveFormat, Origin, Source, source};
 use mesita_api::v1::command_info::Uri;
 use mesita_base::text::url_without_password;
-use mesita_crypto::proxy::Matcher;
+use mesita_crypto::proxy;
 use mesita_os::as_user;
 use mesita_os::users::Account;
 use tokio::sync::oneshot;
@@ -94,7 +94,7 @@ fn fetch_one(
             let created = File::options().read(true).write(true).create(true).truncate(true).open(&target);
             let mut file = created?;
             let get =
-                |file: &mut File, cancelled: &mut _| download(&url, &Matcher::from_env(), file, cancelled);
+                |file: &mut File, cancelled: &mut _| download(&url, &proxy::configured(), file, cancelled);
             if uri.cache() {
                 let key = format!("{:?} {url}", account.map(|account| account.uid));
                 FetchCache { directory: cache, max_bytes: MAX_CACHE_BYTES }

@@ -12,7 +12,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::{Request, Response, header};
 use mesita_base::text::root_cause;
-use mesita_crypto::proxy::{self, Matcher};
+use mesita_crypto::proxy;
 use serde_json::json;
 
 use crate::core::outbox::Failure;
@@ -51,7 +51,7 @@ pub(super) async fn send(receiver: &Receiver, text: String, timeout: Duration) -
     });
     let request = request.body(body.boxed_unsync()).map_err(|error| undelivered(&error.to_string()))?;
     // The variables `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` apply.
-    let proxy = Matcher::from_env().intercept(&url);
+    let proxy = proxy::configured().intercept(&url);
     let reason = match tokio::time::timeout(timeout, Box::pin(proxy::send(request, proxy.as_ref()))).await {
         // The connection must stay open while the body is read.
         Ok(Ok((response, _connection))) => return check_response(response).await,

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use mesita_api::interfaces::ByteStream;
 use mesita_base::future::BoxFuture;
 use mesita_base::text::unhex;
+use mesita_crypto::proxy;
+use mesita_crypto::tls_client::ServerStream;
 #[cfg(feature = "remote")]
 use mesita_transport::connect_to_api;
 use tokio::net::TcpStream;
@@ -55,8 +57,13 @@ pub(super) struct PinnedTls {
 impl Dialer for PinnedTls {
     fn dial(&self) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(&self.address).await?;
-            stream.set_nodelay(true)?;
+            let direct = || async {
+                let stream = TcpStream::connect(&self.address).await?;
+                stream.set_nodelay(true)?;
+                io::Result::<Box<dyn ServerStream>>::Ok(Box::new(stream))
+            };
+            let url = format!("https://{}", self.address).parse().map_err(io::Error::other)?;
+            let stream = proxy::dial(&url, &proxy::configured(), direct).await?;
             connect_to_api(self.authority, Box::new(stream)).await
         })
     }

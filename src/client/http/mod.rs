@@ -30,6 +30,7 @@ use mesita_base::exhaustion::Exhaustion;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::AgentId;
 use mesita_base::text::{root_cause, url_without_password, without_passwords};
+use mesita_crypto::proxy::Outbound;
 use mesita_crypto::tls_client;
 use prost::Message as _;
 use serde_json::Value;
@@ -150,7 +151,7 @@ impl HttpClient {
     pub fn new(base: &str, timeout: Duration) -> Result<Self, ApiError> {
         let mut tcp = tls_client::tcp();
         tcp.set_keepalive(Some(IDLE_TIMEOUT));
-        Self::with_connector(base, timeout, Connector::Tcp(tcp))
+        Self::with_connector(base, timeout, Connector::Tcp(Outbound(tcp)))
     }
 
     /// Creates a client that connects through `dialer`. `path` is prepended to the path of every call, and error

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Request, StatusCode, header};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{
     Account, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeType,
@@ -22,6 +21,7 @@ use mesita_api::config::AcmeConfig;
 use mesita_api::marathon::MarathonError;
 use mesita_base::text::root_cause;
 use mesita_base::time::{Clock, Timestamp};
+use mesita_crypto::proxy::Outbound;
 use mesita_crypto::tls_client;
 use mesita_crypto::tls_config::ServerTrust;
 use rustls::pki_types::CertificateDer;
@@ -302,14 +302,15 @@ impl AcmeClient {
     fn http(&self) -> Result<Https, OrderError> {
         let wrong = |error: &dyn std::error::Error| OrderError::Directory(error.to_string());
         let url = self.config.directory.parse().map_err(|error| wrong(&error))?;
+        let tcp = Outbound(tls_client::tcp());
         let mut connector = match &self.config.authority {
-            None => tls_client::connector(tls_client::tcp(), &url).map_err(|error| wrong(&error))?,
+            None => tls_client::connector(tcp, &url).map_err(|error| wrong(&error))?,
             Some(path) => {
                 let tls = trusting(path).map_err(|error| OrderError::Authority {
                     path: path.clone(),
                     problem: error.to_string(),
                 })?;
-                tls_client::Connector::from((tls_client::tcp(), tls))
+                tls_client::Connector::from((tcp, tls))
             }
         };
         connector.enforce_https();
@@ -343,7 +344,7 @@ fn trusting(path: &Path) -> Result<ClientConfig, Box<dyn std::error::Error>> {
 }
 
 /// Sends the requests of the ACME library.
-struct Https(Client<tls_client::Connector<HttpConnector>, BodyWrapper<Bytes>>, Arc<dyn Clock>);
+struct Https(Client<tls_client::Connector<Outbound>, BodyWrapper<Bytes>>, Arc<dyn Clock>);
 
 impl HttpClient for Https {
     fn request(

@@ -16,7 +16,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_api::transfers::Bucket;
 use mesita_api::volume_orders::{DataSize, TransferError};
-use mesita_crypto::proxy::Matcher;
+use mesita_crypto::proxy;
 use object_store::aws::AmazonS3;
 use object_store::multipart::{MultipartStore as _, PartId};
 use object_store::path::Path;
@@ -61,7 +61,7 @@ impl BucketObject {
     /// The place or the login is malformed.
     pub fn new(place: &Bucket, name: &str, login: &str, meter: &ProgressMeter) -> Result<Self> {
         let key = key_of(&format!("{}{name}", place.prefix))?;
-        Self::with(Transport::new(place, key.as_ref(), login, Matcher::from_env(), meter)?, key, RETRIES)
+        Self::with(Transport::new(place, key.as_ref(), login, proxy::configured(), meter)?, key, RETRIES)
     }
 
     fn with(transport: Transport, key: Path, retries: RetryConfig) -> Result<Self> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use mesita_api::transfers::Bucket;
 use mesita_api::volume_orders::TransferError;
-use mesita_crypto::proxy::Matcher;
+use mesita_crypto::proxy;
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 
@@ -31,7 +31,7 @@ impl BucketDirectory {
     pub(crate) fn for_locks(place: &Bucket, name: &str, login: &str) -> Result<Self> {
         let key = key_of(&format!("{}{name}", place.prefix))?;
         let transport =
-            Transport::new(place, key.as_ref(), login, Matcher::from_env(), &ProgressMeter::default())?;
+            Transport::new(place, key.as_ref(), login, proxy::configured(), &ProgressMeter::default())?;
         BucketObject::with(transport, key, LOCK_RETRIES).map(Self)
     }
 

@@ -167,8 +167,13 @@ impl TestStore {
             [endpoint, "eu", "backups", "", "backup/s3"].map(str::to_owned);
         let place = Bucket { endpoint, region, bucket, prefix, secret };
         let _inside = self.runtime.enter();
-        let transport =
-            Transport::new(&place, KEY, login, Matcher::builder().all(&self.url).build(), &self.meter)?;
+        let transport = Transport::new(
+            &place,
+            KEY,
+            login,
+            proxy::Matcher::builder().all(&self.url).build(),
+            &self.meter,
+        )?;
         let backoff = BackoffConfig { init_backoff: Duration::from_millis(1), ..RETRIES.backoff };
         let object =
             BucketObject::with(transport, KEY.into(), RetryConfig { backoff, max_retries: 2, ..RETRIES })?;
