@@ -17,6 +17,35 @@ use super::agents::store_name;
 use super::cluster_link::ClusterLink;
 use super::master::Environment;
 
+/// The nodes in the service directory.
+#[cfg(feature = "docker")]
+#[derive(Debug)]
+struct KnownNodes(mesita_network::discovery::run::Handle);
+
+#[cfg(feature = "docker")]
+impl mesita_docker::containerizer::NodeAddresses for KnownNodes {
+    fn list(&self) -> Vec<IpAddr> {
+        use mesita_api::discovery::DirectoryChange;
+
+        let mut addresses = Vec::new();
+        for change in self.0.list() {
+            match change {
+                DirectoryChange::Agent(agent) => {
+                    let peer = agent.peer_address.as_ref().and_then(|text| text.parse().ok());
+                    addresses.extend(
+                        agent.address.into_iter().chain(peer.map(|at: std::net::SocketAddr| at.ip())),
+                    );
+                }
+                DirectoryChange::Masters(masters) => {
+                    addresses.extend(masters.iter().filter_map(|one| one.address))
+                }
+                _ => {}
+            }
+        }
+        addresses
+    }
+}
+
 /// Chooses the launcher, which is the parent of process tasks. If tasks must not outlive this node, it also ends
 /// those that outlived an earlier node.
 async fn launcher_of(
@@ -91,6 +120,7 @@ pub(super) async fn start_containerizers(
             rotation,
             services: link.services.clone(),
             roles: link.proxy.clone().map(|proxy| Arc::new(proxy) as _),
+            nodes: link.cluster_ip.map(|_| Arc::new(KnownNodes(environment.directory.clone())) as _),
             dns: environment.container_dns.clone(),
         };
         let docker = DockerContainerizer::new(docker_config, events, environment.archives.get().cloned());

@@ -148,6 +148,7 @@ fn containerizer(folder: &tempfile::TempDir) -> (DockerContainerizer, UnboundedR
         rotation: Rotation::default(),
         services: None,
         roles: None,
+        nodes: None,
         dns: None,
     };
     let (sender, events) = tokio::sync::mpsc::unbounded_channel();

@@ -50,6 +50,8 @@ pub(super) struct ContainerPlan {
     pub(super) published: Vec<(PublishedPort, Option<u16>)>,
     /// The ports that are bound to 127.0.0.1 because their definitions name no address: that of the container, and that of the host.
     pub(super) default_bindings: Vec<(String, String)>,
+    /// The same for 0.0.0.0.
+    pub(super) public_bindings: Vec<(String, String)>,
     /// The DNS servers that the node provides. They belong to the network, so a container that shares one has none.
     pub(super) name_servers: Option<Vec<String>>,
     /// Hardware address in the first network. `plan` moves it there.

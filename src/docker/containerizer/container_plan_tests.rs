@@ -280,6 +280,21 @@ fn fixed_ports_outside_of_the_offers_are_published() {
 }
 
 #[test]
+fn on_a_server_only_a_port_without_an_address_includes_ipv6() {
+    let flag = |value: &str| v1::Parameter { key: "publish".to_owned(), value: value.to_owned() };
+    let parameters = ["8001:80", "0.0.0.0:8002:80", "10.0.0.1:8003:80"].map(flag).to_vec();
+    let spec = spec(DockerInfo { network: Some(Network::Bridge.into()), parameters, ..image("i") });
+    let addresses = |default: &str| {
+        let mut plan = plan(&spec, default.parse().expect("an address"), &owner(), None).expect("a plan");
+        crate::containerizer::local_ports::include_ipv6(&mut plan);
+        let bindings = plan.host.port_bindings.expect("bindings").into_values().flatten().flatten();
+        Vec::from_iter(bindings.map(|binding| binding.host_ip.unwrap_or_default()))
+    };
+    assert_eq!(addresses("0.0.0.0"), ["", "0.0.0.0", "10.0.0.1"]);
+    assert_eq!(addresses("127.0.0.1"), ["127.0.0.1", "0.0.0.0", "10.0.0.1"]);
+}
+
+#[test]
 fn a_large_range_is_bound_to_a_single_address() {
     let with_more_addresses = |last: u16| {
         let flag = |port| v1::Parameter { key: "publish".to_owned(), value: format!("{port}:{port}/udp") };

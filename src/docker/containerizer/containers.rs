@@ -81,6 +81,8 @@ pub struct DockerConfig {
     pub services: Option<Arc<dyn ServiceNetwork>>,
     /// Without `services`, this still leads containers to the primaries of replicas.
     pub roles: Option<Arc<dyn ServiceNetwork>>,
+    /// The addresses that the subnets of new networks must not contain. `None`: the cluster has no other nodes.
+    pub nodes: Option<Arc<dyn super::NodeAddresses>>,
     /// Lets containers ask the DNS server of the node. `None`: the node has none.
     pub dns: Option<Arc<dyn ContainerDns>>,
 }
@@ -173,7 +175,7 @@ impl DockerContainerizer {
     pub fn new(config: DockerConfig, events: Events, archives: Option<Arc<dyn KeptArchives>>) -> Self {
         let cores = mesita_os::host::processors();
         let permits = u32::try_from(cores * STARTS_PER_CORE).unwrap_or(u32::MAX);
-        let networks = Networks::new(config.owner.clone(), config.run_id.clone());
+        let networks = Networks::new(config.owner.clone(), config.run_id.clone(), config.nodes.clone());
         let shared = Shared {
             config,
             networks,

@@ -1,5 +1,7 @@
-//! Makes a port that is published on 127.0.0.1 by default available at the other addresses that local clients use:
-//! `::1`, which `localhost` may resolve to, and the gateway of the `bridge` network, which is `host.docker.internal`.
+//! Makes a port whose definition names no address available at all the addresses that its clients use.
+//!
+//! On a laptop, the default is 127.0.0.1. Local clients also use `::1`, which `localhost` may resolve to, and the gateway of
+//! the `bridge` network, which is `host.docker.internal`. On a server, the default is 0.0.0.0, and clients also use IPv6.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
@@ -9,7 +11,21 @@ use bollard::models::{ContainerInspectResponse, HostConfig, PortBinding};
 use super::container_plan::ContainerPlan;
 use crate::engine::is_podman;
 
-/// Adds these addresses to the ports whose definitions name none.
+/// Lets Docker choose the addresses of the ports that are bound to 0.0.0.0 by default. It then includes IPv6 if the host has it.
+pub(super) fn include_ipv6(plan: &mut ContainerPlan) {
+    let all_ipv4 = Some(Ipv4Addr::UNSPECIFIED.to_string());
+    for (container_port, host_port) in std::mem::take(&mut plan.public_bindings) {
+        let bindings =
+            plan.host.port_bindings.as_mut().and_then(|all| all.get_mut(&container_port)?.as_mut());
+        for binding in bindings.into_iter().flatten() {
+            if binding.host_ip == all_ipv4 && binding.host_port.as_ref() == Some(&host_port) {
+                binding.host_ip = None;
+            }
+        }
+    }
+}
+
+/// Adds the local addresses to the ports that are bound to 127.0.0.1 by default.
 pub(super) async fn add(client: &Docker, plan: &mut ContainerPlan) {
     if plan.default_bindings.is_empty() {
         return;

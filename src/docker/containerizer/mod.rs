@@ -101,6 +101,7 @@ pub use probe::ContainerPorts;
 pub use reap::{Orphan, Reaped, Reaper, remove as remove_own_container};
 pub use service_network::is_cut_off;
 pub use services::bridge_name;
+pub use subnets::NodeAddresses;
 pub use task_container::TaskContainer;
 pub use volumes::data::{EngineVolumes, VolumeDirectory};
 pub use volumes::dumps::DumpLoad;

@@ -21,6 +21,11 @@ pub(super) enum NetworkError {
     Aborted(#[from] JoinError),
     #[error("Failed to create the network {name:?}: {cause}")]
     Creation { name: String, cause: Box<CreationError> },
+    #[error(
+        "its subnet contains {node}, the address of a node, which this host could then no longer reach. Choose a \
+         different subnet, or set default-address-pools in /etc/docker/daemon.json"
+    )]
+    HidesNode { node: std::net::IpAddr },
     #[error("a network with the name {name} already exists")]
     Duplicate { name: String },
     #[error(
@@ -34,7 +39,7 @@ pub(super) enum NetworkError {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CreationError {
     #[error(
-        "{NO_SUBNET_LEFT}. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json"
+        "{NO_SUBNET_LEFT}. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json. Docker also skips the ranges that a VPN routes"
     )]
     NoSubnetLeft,
     #[error("{problem}, and the other networks cannot be listed: {error}")]

@@ -16,6 +16,7 @@
 //! outlive their tasks, the network is always replaced (`project_networks`).
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ use super::network_errors::{NetworkError, describe};
 use super::network_usage::{NetworkKey, NetworkLock, NetworkUsage, NetworkUse};
 use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
-use super::subnets;
+use super::subnets::{self, NodeAddresses};
 use crate::engine::EngineError;
 
 /// How long a network stays without a task that uses it.
@@ -53,14 +54,19 @@ const MAX_SUBNET_PROBES: u32 = 4;
 pub(super) struct Networks {
     owner: DataOwner,
     run_id: Option<String>,
+    nodes: Option<Arc<dyn NodeAddresses>>,
     usage: Arc<NetworkUsage>,
     /// The task that removes unused networks.
     sweeper: Mutex<JoinSet<()>>,
 }
 
 impl Networks {
-    pub(super) fn new(owner: DataOwner, run_id: Option<String>) -> Self {
-        Self { owner, run_id, usage: NetworkUsage::new(), sweeper: Mutex::default() }
+    pub(super) fn new(
+        owner: DataOwner,
+        run_id: Option<String>,
+        nodes: Option<Arc<dyn NodeAddresses>>,
+    ) -> Self {
+        Self { owner, run_id, nodes, usage: NetworkUsage::new(), sweeper: Mutex::default() }
     }
 
     /// See [`NetworkUsage::delay_replacements`].
@@ -157,6 +163,9 @@ impl Networks {
         if let Some(found) = existing.iter().find(|network| NetworkKey::of(network).as_ref() == Some(key)) {
             return Ok(found.name.clone());
         }
+        if let Err(problem) = self.check_static_subnet(settings) {
+            return Err(describe(client, &key.name, settings, problem).await);
+        }
         let wanted = self.request(key, &key.other_name(), settings, project);
         let left = project.and_then(|project| existing.iter().find(|one| project.may_take_over(one)));
         if left.is_some_and(|left| project_networks::fits(left, &wanted)) {
@@ -176,6 +185,20 @@ impl Networks {
         }
     }
 
+    fn node_addresses(&self) -> Vec<IpAddr> {
+        self.nodes.as_ref().map(|nodes| nodes.list()).unwrap_or_default()
+    }
+
+    /// Rejects a subnet that contains a node. Other drivers and existing bridges use the LAN's subnet on purpose.
+    fn check_static_subnet(&self, settings: &NetworkSettings) -> Result<(), NetworkError> {
+        let is_bridge = settings.driver.as_deref().is_none_or(|driver| driver == "bridge");
+        if settings.subnet.is_none() || !is_bridge || settings.options.contains_key(BRIDGE_NAME) {
+            return Ok(());
+        }
+        let hidden = subnets::hidden_node(subnets::ipam(settings).as_ref(), &self.node_addresses());
+        hidden.map_or(Ok(()), |node| Err(NetworkError::HidesNode { node }))
+    }
+
     /// Creates a network. While probes are left, it gets a free subnet as if the user had chosen that.
     async fn create(
         &self,
@@ -184,16 +207,17 @@ impl Networks {
         probes_left: u32,
     ) -> Result<(), NetworkError> {
         if probes_left > 0 {
+            let nodes = self.node_addresses();
             // If the engine refuses a guess, the next attempt asks it.
             let guessed = if probes_left == MAX_SUBNET_PROBES {
-                Box::pin(subnets::next_default_subnet(client)).await
+                Box::pin(subnets::next_default_subnet(client, &nodes)).await
             } else {
                 None
             };
             request.ipam = match guessed {
                 Some(ipam) => Some(ipam),
                 None => {
-                    subnets::free_subnet(client, labels::of_owner(&self.owner, self.run_id.as_deref()))
+                    subnets::free_subnet(client, labels::of_owner(&self.owner, self.run_id.as_deref()), nodes)
                         .await?
                 }
             };

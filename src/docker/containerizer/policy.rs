@@ -409,6 +409,7 @@ mod tests {
             rotation: Rotation { max_bytes: 1, older_files: 1 },
             services: None,
             roles: None,
+            nodes: None,
             dns: None,
         }
     }

@@ -41,13 +41,11 @@ pub(super) fn bind(
     let is_in =
         |ranges: &[(u64, u64)], port: u64| ranges.iter().any(|(begin, end)| (*begin..=*end).contains(&port));
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
+    let mut defaults = Vec::new();
     let mut bind = |container_port: String, address: Option<IpAddr>, host: String| {
         // For each address, the engine would choose another port of a range.
-        if address.is_none()
-            && publish == Ipv4Addr::LOCALHOST
-            && host.parse::<u16>().is_ok_and(|port| port > 0)
-        {
-            plan.default_bindings.push((container_port.clone(), host.clone()));
+        if address.is_none() && host.parse::<u16>().is_ok_and(|port| port > 0) {
+            defaults.push((container_port.clone(), host.clone()));
         }
         let binding =
             PortBinding { host_ip: Some(address.unwrap_or(publish).to_string()), host_port: Some(host) };
@@ -74,8 +72,12 @@ pub(super) fn bind(
         bind(container_port, port.address, format!("{}{last}", port.host));
     }
     // Each additional address costs another `docker-proxy` process for each port.
-    if plan.default_bindings.len() > limits::PORT_MAPPINGS.max {
-        plan.default_bindings.clear();
+    if defaults.len() <= limits::PORT_MAPPINGS.max {
+        match publish {
+            IpAddr::V4(Ipv4Addr::LOCALHOST) => plan.default_bindings = defaults,
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => plan.public_bindings = defaults,
+            _ => {}
+        }
     }
     plan.body.exposed_ports = Some(bindings.keys().cloned().collect());
     plan.host.port_bindings = Some(bindings);

@@ -143,6 +143,7 @@ impl Shared {
         plan.body.stop_timeout = plan.body.stop_timeout.or(spec.grace_seconds);
         plan.host.restart_policy =
             self.restart_policy(&spec, !links.is_empty()).await.or(plan.host.restart_policy);
+        local_ports::include_ipv6(&mut plan);
         if self.config.sharing >= EngineSharing::WithUser && digest.is_some() {
             Box::pin(local_ports::add(client, &mut plan)).await;
         }

@@ -8,6 +8,7 @@ use bollard::models::{
     EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, Network, NetworkConnectRequest,
     NetworkCreateRequest, NetworkDisconnectRequest,
 };
+use futures_util::future::join_all;
 use ipnet::IpNet;
 use mesita_api::task_labels::NetworkSettings;
 
@@ -17,6 +18,22 @@ use super::network_usage::ReplacementLock;
 use crate::engine::{
     EngineError, ReadContainers as _, all_containers, explain, if_present, is_absent, is_podman,
 };
+
+/// The most subnets that [`free_subnet`] passes over because they contain a node.
+const MAX_SKIPPED_SUBNETS: usize = 8;
+
+/// The IP addresses of the cluster's nodes. Docker avoids only the subnets to which its host has a route. A network that
+/// contains the address of a node behind a router would cut the host off from that node.
+pub trait NodeAddresses: std::fmt::Debug + Send + Sync {
+    /// The addresses that are known at the moment.
+    fn list(&self) -> Vec<IpAddr>;
+}
+
+/// An address among `nodes` that a network would hide.
+pub(super) fn hidden_node(ipam: Option<&Ipam>, nodes: &[IpAddr]) -> Option<IpAddr> {
+    let subnets = subnets_of(ipam);
+    nodes.iter().copied().find(|node| subnets.iter().any(|subnet| subnet.contains(node)))
+}
 
 /// The subnets in the description of a network.
 pub(super) fn subnets_of(ipam: Option<&Ipam>) -> Vec<IpNet> {
@@ -40,7 +57,7 @@ pub(super) fn excludes(old: &Network, new: &NetworkCreateRequest) -> bool {
 
 /// The subnet that Docker would choose next, found without the network that [`free_subnet`] creates and removes, which
 /// takes as long as the start of a container. `None` unless the engine has its default pools and the routes of this machine.
-pub(super) async fn next_default_subnet(client: &Docker) -> Option<Ipam> {
+pub(super) async fn next_default_subnet(client: &Docker, nodes: &[IpAddr]) -> Option<Ipam> {
     let (info, networks) = tokio::try_join!(client.info(), client.list_networks(None)).ok()?;
     if info.default_address_pools.is_some_and(|pools| !pools.is_empty()) {
         return None;
@@ -60,6 +77,7 @@ pub(super) async fn next_default_subnet(client: &Docker) -> Option<Ipam> {
     let mut taken: Vec<IpNet> =
         networks.iter().flat_map(|network| subnets_of(network.ipam.as_ref())).collect();
     taken.extend(routes.into_iter().map(|(_, route)| route).chain(servers));
+    taken.extend(nodes.iter().copied().map(IpNet::from));
     let mut pool =
         (17..=31).filter_map(|part| Some((part, format!("172.{part}.0.0/16").parse::<IpNet>().ok()?)));
     let (part, subnet) = pool.find(|(_, subnet)| !overlap(&[*subnet], &taken))?;
@@ -82,32 +100,56 @@ fn routes_in(table: &str) -> Vec<(String, IpNet)> {
 }
 
 /// Asks the engine which addresses it would give to a new network. Docker lets a container choose its address only in a
-/// network that was created with a subnet, and only the engine knows its pools and the routes of its machine.
+/// network that was created with a subnet, and only the engine knows its pools and the routes of its machine. The subnet
+/// contains none of `nodes`.
 ///
 /// # Errors
 /// The engine has no subnet left, or does not answer.
 pub(super) async fn free_subnet(
     client: &Docker,
     labels: HashMap<String, String>,
+    nodes: Vec<IpAddr>,
 ) -> Result<Option<Ipam>, NetworkError> {
+    let client = client.clone();
+    // A separate task removes the networks even if the launch is cancelled.
+    let probing = tokio::spawn(async move {
+        let mut probes = Vec::new();
+        let found = loop {
+            match probe(&client, &labels, &mut probes).await {
+                Ok(ipam) => match hidden_node(ipam.as_ref(), &nodes) {
+                    // While this probe exists, the engine proposes another subnet.
+                    Some(_) if probes.len() <= MAX_SKIPPED_SUBNETS => {}
+                    Some(node) => break Err(NetworkError::HidesNode { node }),
+                    None => break Ok(ipam),
+                },
+                Err(error) => break Err(error.into()),
+            }
+        };
+        let removals = join_all(probes.iter().map(|name| remove(&client, name))).await;
+        removals.into_iter().collect::<Result<Vec<_>, _>>()?;
+        found
+    });
+    probing.await?
+}
+
+/// Creates a network, adds its name to `created`, and returns its addresses.
+async fn probe(
+    client: &Docker,
+    labels: &HashMap<String, String>,
+    created: &mut Vec<String>,
+) -> Result<Option<Ipam>, EngineError> {
     let name = format!("mesita-probe-{:016x}", rand::random::<u64>());
     // An internal network needs fewer rules in the firewall, and so less time.
     let request = NetworkCreateRequest {
         name: name.clone(),
         internal: Some(true),
-        labels: Some(labels),
+        labels: Some(labels.clone()),
         ..NetworkCreateRequest::default()
     };
-    let client = client.clone();
-    // A separate task removes the network even if the launch is cancelled.
-    let probing = tokio::spawn(async move {
-        client.create_network(request).await.map_err(EngineError::from)?;
-        let found = client.inspect_network(&name, None).await;
-        remove(&client, &name).await?;
-        let config = found.map_err(EngineError::from)?.ipam.and_then(|ipam| ipam.config);
-        Ok(config.map(|config| Ipam { config: Some(config), ..Ipam::default() }))
-    });
-    probing.await?
+    client.create_network(request).await?;
+    created.push(name.clone());
+    let config = client.inspect_network(&name, None).await?.ipam.and_then(|ipam| ipam.config);
+    Ok(config.map(|config| Ipam { config: Some(config), ..Ipam::default() }))
 }
 
 /// How the engine assigns the addresses of a new network. None for its usual way.
