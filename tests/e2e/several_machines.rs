@@ -354,6 +354,36 @@ fn a_running_client_follows_a_name_that_a_renamed_service_keeps_as_an_alias() {
 }
 
 #[test]
+fn services_on_different_machines_stay_connected_when_their_network_changes() {
+    let Some(image) = Image::make() else { return };
+    let Some(cluster) = Cluster::start() else { return };
+    let project = cluster.folder.path().join("shop");
+    fs::create_dir(&project).expect("made");
+    for (round, network) in [json!({}), json!({ "driver_opts": { "com.docker.network.driver.mtu": "1400" } })]
+        .into_iter()
+        .enumerate()
+    {
+        // Each machine has room for one instance.
+        let service = |command: String| {
+            json!({
+                "image": image.name, "pull_policy": "never", "command": ["sh", "-c", command], "stop_signal": "KILL",
+                "deploy": { "resources": { "reservations": { "cpus": "1.5" } } },
+            })
+        };
+        let reached = format!("reached-in-round-{round}");
+        let client = service(format!(
+            "while true; do timeout 2 wget -q -O - http://db/ && echo {reached}; sleep 0.2; done"
+        ));
+        let db = service("echo row > /www/index.html; exec httpd -f -h /www".to_owned());
+        let file = json!({ "services": { "client": client, "db": db }, "networks": { "default": network } });
+        fs::write(project.join("compose.yaml"), file.to_string()).expect("written");
+        cluster.run(0, &project, &["deploy"]).expect("deployed");
+        let has_reached = |node: &Node| output_of_tasks(&node.data).contains(&reached);
+        wait_for(&reached, || cluster.nodes.iter().any(has_reached).then_some(()));
+    }
+}
+
+#[test]
 fn every_machine_leads_a_published_port_to_its_service() {
     let Some(image) = Image::make() else { return };
     let Some(mut cluster) = Cluster::start() else { return };

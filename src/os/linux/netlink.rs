@@ -87,6 +87,12 @@ pub(super) fn set_up(name: &str) -> io::Result<()> {
     ask(SET_DEVICE, 0, &device(if_nametoindex(name)?, true))
 }
 
+/// Makes a device a port of a bridge. Does nothing if it already is one.
+pub(super) fn set_bridge(name: &str, bridge: &str) -> io::Result<()> {
+    let bridge = attribute(BRIDGE, &if_nametoindex(bridge)?.to_ne_bytes());
+    ask(SET_DEVICE, 0, &[device(if_nametoindex(name)?, true), bridge].concat())
+}
+
 /// Gives an address to a device. `bits` is the size of the range in which the device reaches others directly.
 pub(super) fn add_address(device: &str, address: Ipv4Addr, bits: u8) -> io::Result<()> {
     ask(ADD_ADDRESS, CREATE, &address_message(if_nametoindex(device)?, address, bits))

@@ -48,6 +48,19 @@ impl VirtualHost {
         Ok(host)
     }
 
+    /// Connects a host from [`VirtualHost::in_bridge`] to its bridge again, in case the bridge has been recreated, perhaps
+    /// with another subnet. Blocks for milliseconds.
+    ///
+    /// # Errors
+    /// There is no such bridge.
+    pub fn rejoin(&self, bridge: &str, subnet: Subnet) -> io::Result<()> {
+        netlink::set_bridge(&self.device, bridge)?;
+        match self.namespace.run(move || netlink::add_route(subnet, DEVICE, Hop::Neighbours)) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            added => added,
+        }
+    }
+
     /// Creates a host that has all addresses of a range. This machine and its containers reach it. Blocks for
     /// milliseconds.
     ///

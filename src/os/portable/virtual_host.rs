@@ -23,6 +23,14 @@ impl VirtualHost {
         Err(no_container_network())
     }
 
+    /// Connects a host to its bridge again.
+    ///
+    /// # Errors
+    /// Only on Linux.
+    pub fn rejoin(&self, _bridge: &str, _subnet: Subnet) -> io::Result<()> {
+        match self.0 {}
+    }
+
     /// Creates a host that has all addresses of a range.
     ///
     /// # Errors

@@ -84,10 +84,8 @@ impl Networks {
     pub(super) fn of(&mut self, network: &EngineNetwork) -> &mut NetworkAddresses {
         let new = || NetworkAddresses { subnet: network.subnet, used: BTreeMap::new() };
         let known = self.0.entry(network.bridge.clone()).or_insert_with(new);
-        // The engine may have removed the network and created another one with this name.
-        if known.used.is_empty() {
-            known.subnet = network.subnet;
-        }
+        // The network may have been replaced. Addresses in its old subnet stay only until their users are gone.
+        known.subnet = network.subnet;
         known
     }
 

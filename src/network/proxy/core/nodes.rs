@@ -176,9 +176,12 @@ fn addresses(
         let is_own = host_ports.any(|port| port.number == u32::from(number));
         return on_host(agent, number).filter(|_| is_own).collect();
     }
-    let Some(address) = task.addresses.iter().min_by_key(|address| address.is_ipv6()) else {
+    if task.addresses.is_empty() {
         return Vec::new();
-    };
+    }
+    // A program may listen on only one IP version.
+    let own = [IpAddr::is_ipv4, IpAddr::is_ipv6]
+        .map(|is_version| task.addresses.iter().find(|one| is_version(one)));
     // The engine may run in a virtual machine, which this node reaches only at published ports.
     let published = host_ports.filter(|port| port.container_port == Some(number.into()));
     let of_host = |number: u16| agent.address.map(|address| SocketAddr::new(address, number));
@@ -186,7 +189,7 @@ fn addresses(
     // A port on which the proxy itself listens would lead the connection in a circle.
     let published = published.filter(|number| !own_ports.is_open(Port { number: *number, protocol }));
     let published = published.filter_map(of_host);
-    std::iter::once(SocketAddr::new(*address, number)).chain(published).collect()
+    own.into_iter().flatten().map(|address| SocketAddr::new(*address, number)).chain(published).collect()
 }
 
 /// The addresses at which a port of an agent's host may answer.

@@ -465,6 +465,18 @@ fn a_definition_can_name_its_virtual_address() {
 }
 
 #[test]
+fn a_container_is_tried_over_ipv4_and_then_over_ipv6() {
+    let mut proxy = proxy();
+    let addresses: [IpAddr; 3] = ["fd00::2", "172.18.0.2", "172.19.0.2"].map(|text| text.parse().unwrap());
+    put(&mut proxy, Endpoint { addresses: addresses.to_vec(), ..container("web.1", "web", 1) });
+    join(&mut proxy, "web", None);
+    proxy.set_ports(id(OWN), listens("web.1", &[Port::tcp(80)]));
+    let chosen = proxy.choose(&(Destination::Project(service("web")), Port::tcp(80)), &mut Rng::new(1));
+    let expected = [addresses[1], addresses[0]].map(|address| SocketAddr::new(address, 80));
+    assert!(matches!(&chosen[0].route, Route::Here(found) if *found == expected), "{chosen:?}");
+}
+
+#[test]
 fn addresses_of_nodes_are_known() {
     let proxy = proxy();
     assert!(proxy.is_address_of_node([10, 0, 0, 2].into()));

@@ -157,9 +157,23 @@ impl Sockets {
 
     /// Creates a host for the addresses in a network. Returns false if that is not possible.
     pub(super) async fn join_network(&mut self, network: &EngineNetwork, shared: &Shared) -> bool {
-        if self.hosts.contains_key(&network.bridge) || shared.lender.is_some() {
+        if shared.lender.is_some() {
             return true;
         }
+        if !self.hosts.contains_key(&network.bridge) && !self.add_bridge_host(network, shared).await {
+            return false;
+        }
+        // A change to a network's settings recreates its bridge under the same name, which disconnects the host.
+        let (bridge, subnet) = (network.bridge.clone(), network.subnet);
+        if let Some(host) = self.hosts.get(&bridge).cloned()
+            && let Err(error) = blocking(move || host.rejoin(&bridge, subnet)).await
+        {
+            tracing::warn!(%error, bridge = %network.bridge, "cannot connect the proxy to a network");
+        }
+        true
+    }
+
+    async fn add_bridge_host(&mut self, network: &EngineNetwork, shared: &Shared) -> bool {
         let (bridge, subnet) = (network.bridge.clone(), network.subnet);
         let own = shared.nodes.own_id().to_string();
         let create = move || VirtualHost::in_bridge(&bridge, subnet, &own);
