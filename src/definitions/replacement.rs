@@ -17,7 +17,8 @@ use mesita_base::planted::{self, Bug};
 use mesita_messages::release_plan::{DirectAddress, Order, PortConflict, Replacement, StopCause};
 
 use crate::{
-    AppSpec, Behavior, colliding_ports, commonly_used_data, contested_data, shared_address, shared_data,
+    AppSpec, Behavior, NetworkMode, colliding_ports, commonly_used_data, contested_data, shared_address,
+    shared_data,
 };
 
 /// What the cluster adds to the two definitions.
@@ -109,7 +110,22 @@ pub fn needed_from_all<'a>(old: &AppSpec, new: &'a AppSpec, surroundings: Surrou
     let data = commonly_used_data(old, new).filter(|_| !new.overlaps_on_data());
     // If the new instance fits in the place of an old one, the instances are replaced one at a time instead.
     let needs_address = surroundings.direct_address.is_some() && !new.fits_in_place_of(old);
-    data.or_else(|| shared_address(old, new)).or_else(|| needs_address.then_some("the service's address"))
+    data.or_else(|| contested_address(old, new)).or_else(|| needs_address.then_some("the service's address"))
+}
+
+/// An address at which the instances of both definitions would listen.
+fn contested_address<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
+    // With `start-first`, the user states that the program can share its ports.
+    let on_host = binds_undeclared_host_ports(old) && binds_undeclared_host_ports(new) && !new.starts_first();
+    shared_address(old, new).or_else(|| on_host.then_some("of the host"))
+}
+
+/// Whether an app is a Compose service on the host network, whose definition does not say which ports it binds.
+fn binds_undeclared_host_ports(app: &AppSpec) -> bool {
+    app.is_service()
+        && app.definition.container.is_some()
+        && app.network == NetworkMode::Host
+        && app.ports.is_empty()
 }
 
 fn requested_order(app: &AppSpec) -> Option<UpdateOrder> {
@@ -161,7 +177,7 @@ fn conflicts(old: &AppSpec, new: &AppSpec, surroundings: Surroundings) -> Vec<(S
     let port = contested_port(old, new).zip(surroundings.port_conflict);
     let conflicts = [
         data.map(|(data, is_certain)| (StopCause::Data(data.to_owned()), is_certain)),
-        shared_address(old, new).map(|address| (StopCause::Address(address.to_owned()), will_fit)),
+        contested_address(old, new).map(|address| (StopCause::Address(address.to_owned()), will_fit)),
         port.map(|(number, conflict)| (StopCause::Port(number, conflict), false)),
         surroundings.direct_address.map(|cause| (StopCause::KnownAddress(cause), will_fit)),
     ];

@@ -236,6 +236,7 @@ fn a_service_that_must_make_room_for_its_successor_keeps_running_if_the_pull_fai
     let large = |image: &str| {
         let mut web = stateless(image, 1, &json!({}));
         web["mem"] = json!(3_000);
+        web["networks"] = json!([{ "mode": "container/bridge" }]);
         web["labels"]["mesita/project"] = json!("shop");
         web
     };

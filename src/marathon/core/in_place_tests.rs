@@ -51,6 +51,7 @@ fn service(name: &str, instances: u32, version: u32, endpoint: &str) -> Value {
     let parameters = json!([{ "key": "network", "value": format!("name=shop,alias={name}{endpoint}") }]);
     let more = json!({
         "container": { "type": "DOCKER", "docker": { "image": "x", "parameters": parameters } },
+        "networks": [{ "mode": "container/bridge" }],
         "labels": { "mesita/project": "shop", "mesita/service": name, "mesita/networks": r#"{"shop":{}}"# },
         "env": { "V": version.to_string() },
     });
@@ -63,6 +64,25 @@ fn an_instance_with_a_fixed_address_ends_before_its_successor_starts() {
     script.put(&[service("web", 1, 2, ",ip=10.0.0.9")]);
     assert_eq!(script.take_kills(), old);
     assert_eq!(launch_and_run(&mut script), [""; 0], "the old instance has not ended");
+}
+
+#[test]
+fn a_service_on_the_host_network_ends_before_its_successor_starts() {
+    let on_host = |version: u32| {
+        let mut app = service("web", 1, version, "");
+        app["container"]["docker"]["parameters"] = json!([]);
+        app["labels"]["mesita/networks"] = "{}".into();
+        app["networks"] = json!([{ "mode": "host" }]);
+        app["portDefinitions"] = json!([]);
+        app
+    };
+    let (mut script, old) = Script::running(&[on_host(1)]);
+    script.put(&[on_host(2)]);
+    assert_eq!(script.take_kills(), old);
+    assert_eq!(launch_and_run(&mut script), [""; 0], "the old instance has not ended");
+    script.update(&old[0], TaskKilled);
+    script.commit();
+    assert_eq!(launch_and_run(&mut script).len(), 1);
 }
 
 #[test]

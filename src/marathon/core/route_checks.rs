@@ -13,7 +13,7 @@ use mesita_base::address::host_port;
 use mesita_base::id::{FrameworkId, TaskId};
 use mesita_base::time::Mono;
 use mesita_definitions::routes::RequestedRoutes;
-use mesita_definitions::{AppSpec, Behavior};
+use mesita_definitions::{AppSpec, Behavior, NetworkMode};
 
 use super::attempt::Attempt;
 use super::health::{MAX_STARTUP_PROBE_PERIOD, MIN_PROBE_INTERVAL, STARTUP_PROBE_INTERVAL};
@@ -121,11 +121,13 @@ impl InstanceStatus {
     /// Connects as the ingress does: to a port of the host if the container has no network of its own.
     fn route_check_at(&self, number: u16, framework_id: &FrameworkId) -> Effect {
         let host = self.addresses.first().unwrap_or(&self.instance.host);
+        // A task on the host network reports the address of its host.
+        let is_on_host = self.app.as_ref().is_some_and(|app| app.network == NetworkMode::Host);
         let task = (framework_id.clone(), TaskId::new(&self.instance.task_id));
         Effect::CheckRoute {
             task_id: self.instance.task_id.clone(),
             address: host_port(host, number),
-            port: TaskPort { task, number, is_host_port: self.addresses.is_empty() },
+            port: TaskPort { task, number, is_host_port: is_on_host || self.addresses.is_empty() },
             timeout: CONNECT_TIMEOUT,
         }
     }

@@ -60,6 +60,14 @@ fn serving(ports: &[u16]) -> Nodes {
 }
 
 #[test]
+fn a_service_on_the_host_network_is_checked_at_a_port_of_its_host() {
+    let mut nodes = serving(&[80]);
+    nodes.deploy_routed(&[81], Some("10.0.0.2"));
+    let is_on_host = |effect: &Effect| matches!(effect, Effect::CheckRoute { port, .. } if port.is_host_port);
+    assert!(nodes.script.effects.iter().any(is_on_host), "{:?}", nodes.script.effects);
+}
+
+#[test]
 fn an_old_instance_stays_until_its_successor_listens_at_all_routed_ports() {
     let mut nodes = serving(&[80]);
     let release = nodes.deploy_routed(&[81, 82], Some("10.0.0.2"));
