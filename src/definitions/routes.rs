@@ -206,6 +206,21 @@ impl RequestedRoutes {
         !backend.hosts.is_empty() && backend.routes().all(redirects)
     }
 
+    /// The hosts on which requests for `path` reach `port` without any restriction.
+    fn open_hosts(&self, port: BackendPort, path: &str) -> Vec<&str> {
+        let covers = |prefix: &str| {
+            path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        let mut covering = Vec::from_iter(self.routes().filter(|(_, (_, prefix))| covers(prefix)));
+        // The longest prefix of each host gets the requests.
+        covering.sort_by_key(|(_, (host, prefix))| (*host, Reverse(prefix.len())));
+        covering.dedup_by_key(|(_, (host, _))| *host);
+        covering.retain(|(backend, route)| {
+            backend.port == port && !self.is_protected(*route) && !self.only_redirects(backend)
+        });
+        covering.into_iter().map(|(_, (host, _))| host).collect()
+    }
+
     /// The names of the htpasswd files in the cluster's secret store.
     #[must_use]
     pub fn password_secrets(&self) -> BTreeSet<&str> {
@@ -256,8 +271,8 @@ pub fn is_http_proxy(app: &AppSpec) -> bool {
         && (has_port || docker.is_some_and(|docker| docker.image.contains("marathon-lb")))
 }
 
-/// Describes each port of the host through which clients can reach an app without passing the rules of its protected
-/// routes. Ports on a loopback address are not reported.
+/// Describes how clients can reach an app without passing the rules of its protected routes: through a port of the host,
+/// or through another hostname on which a protected path is open. Ports on a loopback address are not reported.
 #[must_use]
 pub fn bypass_warnings(app: &AppSpec, name: &str) -> Vec<String> {
     let requested = RequestedRoutes::of(app);
@@ -270,6 +285,15 @@ pub fn bypass_warnings(app: &AppSpec, name: &str) -> Vec<String> {
             warnings.push(format!(
                 "{name} {way}, which bypasses the rules of {host}{path}; remove that, or block the port in \
                  your firewall"
+            ));
+        }
+    }
+    let protected = requested.routes().filter(|(_, route)| requested.is_protected(*route));
+    for (backend, (host, path)) in protected.filter(|(_, (_, path))| !path.is_empty()) {
+        for open in requested.open_hosts(backend.port, path) {
+            warnings.push(format!(
+                "{name} serves {open}{path} without the rules of {host}{path}; add {open} to the protected \
+                 route's hosts"
             ));
         }
     }

@@ -116,3 +116,31 @@ fn a_published_port_is_reported_if_it_bypasses_a_protected_route() {
         [""; 0]
     );
 }
+
+#[test]
+fn a_protected_path_is_reported_if_another_host_serves_it_without_rules() {
+    let warnings = |changes: Value| {
+        let mut labels = json!({
+            "HAPROXY_0_VHOST": "shop.example,www.shop.example",
+            "HAPROXY_1_VHOST": "shop.example",
+            "HAPROXY_1_PATH": "/admin",
+            "HAPROXY_1_BACKEND_PORT": "80",
+            "HAPROXY_1_RULES": r#"{"ip_allow_list":["10.0.0.1"]}"#,
+        });
+        labels.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        bypass_warnings(&app(&labels, &json!({ "containerPort": 22, "hostPort": 2222 })), "web")
+    };
+    let found = warnings(json!({}));
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert!(
+        found[0].starts_with("web serves www.shop.example/admin without the rules of shop.example/admin")
+    );
+    for changes in [
+        json!({ "HAPROXY_1_VHOST": "shop.example,www.shop.example" }),
+        json!({ "HAPROXY_0_PATH": "/adm" }),
+        json!({ "HAPROXY_0_BACKEND_PORT": "81" }),
+        json!({ "HAPROXY_0_RULES": r#"{"redirect_to":{"url":"https://other.example"}}"# }),
+    ] {
+        assert_eq!(warnings(changes.clone()), [""; 0], "{changes}");
+    }
+}

@@ -114,6 +114,7 @@ pub(super) fn open(
         ttl.ok_or_else(|| ApiError::Invalid("the time to live must be from 1 second to 90 days".to_owned()))?;
     let policy = caller.policy(of, state)?;
     check_hosts(name, &request.hosts, policy)?;
+    check_hosts_are_free(&project, &request.hosts, state)?;
     let max_previews = policy.map_or(MAX_PREVIEWS, |policy| policy.max_previews);
     let known = find(of, name, state);
     match known {
@@ -152,6 +153,20 @@ fn check_hosts(name: &str, hosts: &[String], policy: Option<&PreviewPolicy>) -> 
             return Err(ApiError::Forbidden(format!(
                 "this token cannot use the host {host}; set x-mesita.preview.domain to {}",
                 policy.domain
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The names `feat` and `feat-api` can lead to the same host, as can one name in two projects with the same domain.
+fn check_hosts_are_free(project: &str, hosts: &[String], state: &State) -> Result<(), ApiError> {
+    for other in state.previews().iter().filter(|other| other.project() != project) {
+        if let Some(host) = hosts.iter().find(|host| other.hosts.contains(host)) {
+            return Err(ApiError::Conflict(format!(
+                "the host {host} already belongs to the preview {}; choose another name, and give each project \
+                 its own preview domain",
+                other.name
             )));
         }
     }

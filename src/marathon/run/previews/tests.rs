@@ -77,6 +77,23 @@ fn shop() -> State {
 }
 
 #[test]
+fn a_host_belongs_to_only_one_preview() {
+    let mut state = shop();
+    let with_api = || {
+        let hosts = ["pr-1.preview.example", "pr-1-api.preview.example"].map(str::to_owned).to_vec();
+        OpenPreview { hosts, ..request("pr-1") }
+    };
+    let updated = open(&state, "pr-1", with_api()).unwrap();
+    change(&mut state, updated);
+    assert!(open(&state, "pr-1", with_api()).is_ok());
+    let of_blog = checks::open("blog", "pr-1", request("pr-1"), Caller::Admin, &state, 0);
+    for refused in [open(&state, "pr-1-api", request("pr-1-api")), of_blog] {
+        let error = refused.unwrap_err().to_string();
+        assert!(error.contains("already belongs to the preview pr-1"), "{error}");
+    }
+}
+
+#[test]
 fn a_token_covers_only_the_previews_of_its_project() {
     let token = Permissions::Project(token_scope("shop"));
     let remove = PreviewRequest::Remove("pr-1".to_owned());
