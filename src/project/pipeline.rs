@@ -78,7 +78,12 @@ impl PreparedRelease<'_> {
             apply.min_run_ms = None;
             sent = submit(client, &ProjectChange::Apply(apply.clone()), is_dry_run).await;
         }
-        let mut planned = sent?;
+        let mut planned = match sent {
+            Ok(planned) => planned,
+            Err(error) => {
+                return Err(Box::pin(replaced_secrets.undo_if_rejected(error, client.services())).await);
+            }
+        };
         planned.receipt.warnings.splice(0..0, warnings);
         Ok(SentRelease { apply, planned, replaced_secrets })
     }

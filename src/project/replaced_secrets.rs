@@ -1,4 +1,4 @@
-//! Completes the rollback of a failed deployment that changed secrets.
+//! Restores the secrets that a deployment has changed if it is rejected or rolled back.
 //!
 //! The cluster does not keep previous secret values, so the command that replaced a value remembers it and restores it.
 //! Otherwise a wrong value would break the service at its next restart.
@@ -8,7 +8,7 @@ use mesita_api::secrets::SecretValue;
 use mesita_client::services::client::{AwaitedRelease, MarathonClient};
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::services::secrets::{decoded, path, store};
-use mesita_client::{ClientError, Reporter, Result};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 
 use crate::deployments::wait;
 
@@ -61,16 +61,21 @@ impl ReplacedSecrets {
         }
     }
 
-    /// Returns the release that runs again. `None` if the values stay.
-    async fn repair(
+    /// Stores the earlier values again if `error` shows that the cluster has rejected the release. After other errors, such
+    /// as a lost connection, the release may be running and need the new values.
+    pub(crate) async fn undo_if_rejected(
         &self,
+        mut error: ClientError,
         services: &MarathonClient,
-        release: &AwaitedRelease,
-        reporter: &dyn Reporter,
-    ) -> Result<Option<u64>> {
-        let client = ProjectClient::new(services.target(), &release.project)?;
-        let releases = client.status().await?.unwrap_or_default().releases;
-        let Some(repair) = needed_repair(&releases, release.number) else { return Ok(None) };
+    ) -> ClientError {
+        let is_rejected = error.is_locked || error.is_unsupported || error.exit == Exit::NotAuthorized;
+        if is_rejected && let Err(problem) = self.restore(services).await {
+            error.message += &format!("\ncannot restore the previous values of the secrets: {problem}");
+        }
+        error
+    }
+
+    async fn restore(&self, services: &MarathonClient) -> Result<()> {
         for secret in &self.0 {
             let present = decoded(&services.get(&path(&secret.name)?).await?)?;
             if present != secret.deployed.bytes() {
@@ -83,6 +88,20 @@ impl ReplacedSecrets {
         for secret in &self.0 {
             store(services, &secret.name, secret.earlier.bytes()).await?;
         }
+        Ok(())
+    }
+
+    /// Returns the release that runs again. `None` if the values stay.
+    async fn repair(
+        &self,
+        services: &MarathonClient,
+        release: &AwaitedRelease,
+        reporter: &dyn Reporter,
+    ) -> Result<Option<u64>> {
+        let client = ProjectClient::new(services.target(), &release.project)?;
+        let releases = client.status().await?.unwrap_or_default().releases;
+        let Some(repair) = needed_repair(&releases, release.number) else { return Ok(None) };
+        self.restore(services).await?;
         match repair {
             RollbackRepair::ValuesOnly(number) => Ok(Some(number)),
             RollbackRepair::RollBackTo(number) => {
@@ -122,9 +141,14 @@ fn needed_repair(releases: &[Release], number: u64) -> Option<RollbackRepair> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use axum::Router;
+    use axum::http::Method;
     use serde_json::json;
 
     use super::*;
+    use crate::fixtures_tests::serve;
 
     /// Releases from 1 on, each with its outcome and whether it has changed definitions. `rollback` follows release 2.
     fn repair_of_second(outcomes: &[(&str, bool)], rollback: Option<u64>) -> Option<RollbackRepair> {
@@ -140,6 +164,30 @@ mod tests {
             }
         };
         needed_repair(&Vec::from_iter(outcomes.iter().zip(1..).map(release)), 2)
+    }
+
+    #[tokio::test]
+    async fn a_rejected_release_gives_the_earlier_values_back() {
+        let locked = ClientError { is_locked: true, ..ClientError::new("another deployment is in progress") };
+        for (error, stored, expected) in [
+            (locked.clone(), "new", 1),
+            (ClientError::with(Exit::NotAuthorized, "needs an admin token"), "new", 1),
+            (ClientError::new("the connection was lost"), "new", 0),
+            (locked, "from another command", 0),
+        ] {
+            let writes = Arc::new(Mutex::new(Vec::new()));
+            let recorded = Arc::clone(&writes);
+            let answer = move |method: Method, body: String| {
+                recorded.lock().expect("not poisoned").extend((method != Method::GET).then_some(body));
+                std::future::ready(json!({ "value": stored }).to_string())
+            };
+            let services = serve(Router::new().fallback(answer)).await;
+            let mut replaced = ReplacedSecrets::default();
+            replaced.add("shop/key", SecretValue::new(b"old".to_vec()), SecretValue::new(b"new".to_vec()));
+            let error = replaced.undo_if_rejected(error, &services).await;
+            assert_eq!(writes.lock().expect("not poisoned").len(), expected, "{error}");
+            assert_eq!(error.message.contains("cannot restore"), stored != "new", "{error}");
+        }
     }
 
     const GOOD: (&str, bool) = ("succeeded", true);

@@ -23,7 +23,7 @@ use super::compose_apps::{ImageSupply, apps as apps_of_compose, check_early, cho
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
 use super::selection::select;
-use super::shipment::{ProjectSecrets, Shipment};
+use super::shipment::{ProjectSecrets, Shipment, owner_warnings};
 use super::volumes::TemporaryVolumes;
 use super::workload::Workload;
 use super::{app_files, cluster_search};
@@ -344,7 +344,10 @@ impl Definitions {
             return Ok((apps, ProjectSecrets::default()));
         };
         let secrets = match &mut self.compose {
-            Some(loaded) => ProjectSecrets::take(&mut loaded.project, &archives, target, &images.logins)?,
+            Some(loaded) => {
+                owner_warnings(&loaded.project).iter().for_each(|warning| reporter.warning(warning));
+                ProjectSecrets::take(&mut loaded.project, &archives, target, &images.logins)?
+            }
             None => ProjectSecrets::default(),
         };
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());

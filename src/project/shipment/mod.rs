@@ -34,8 +34,8 @@ use mesita_images::for_nodes::{ChosenImage, ChosenImages};
 use mesita_os::file_ranges::FileRanges;
 
 use self::mounts::{Delivery, DeployContext, Mount};
-pub(crate) use self::secrets::ProjectSecrets;
 pub use self::secrets::secrets_for_store;
+pub(crate) use self::secrets::{ProjectSecrets, owner_warnings};
 use crate::cluster_search;
 use crate::local::project_state::ProjectState;
 use crate::workload::{Workload, docker_of, docker_of_mut};

@@ -141,6 +141,26 @@ pub(super) fn is_in_place(project: &Project, service: &str, container_path: &str
         .any(|secret| !matches!(secret.content, FileContent::Stored(_)))
 }
 
+/// Warns about each `uid`, `gid` or `mode` that works on a laptop, but not for a secret from the store. The reader has
+/// already warned about those of other secrets. Call this before the secrets are taken.
+pub(crate) fn owner_warnings(project: &Project) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, service) in &project.services {
+        for mount in &service.secrets {
+            let content = project.secrets.get(&mount.source).map(|secret| &secret.content);
+            let has_owner = mount.uid.is_some() || mount.gid.is_some() || mount.mode.is_some();
+            if has_owner && matches!(content, Some(FileContent::Text(_))) {
+                warnings.push(format!(
+                    "{name}: the uid, gid and mode of the secret {} have no effect on servers, where every user \
+                     in the container can read it",
+                    mount.source
+                ));
+            }
+        }
+    }
+    warnings
+}
+
 fn take_for_store(project: &mut Project, context: DeployContext) -> BTreeMap<String, FileContent> {
     if !context.is_on_only_node || !context.allows_host_paths || context.has_cluster_backup {
         return take_secrets_from_store(project);
@@ -220,6 +240,19 @@ secrets:
             }
         }
         names
+    }
+
+    #[test]
+    fn an_owner_that_only_a_laptop_applies_gets_a_warning() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let text = "name: shop\nservices: {web: {image: web, secrets: [{source: key, mode: 0400}, plain]}}\n\
+            secrets: {key: {environment: KEY}, plain: {environment: KEY}}";
+        fs::write(directory.path().join("compose.yaml"), text).expect("written");
+        let mut request = Request { current_directory: directory.path().to_owned(), ..Request::default() };
+        request.environment.insert("KEY".to_owned(), "value".to_owned());
+        let warnings = owner_warnings(&folder::load(&request).expect("a valid file").project);
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].starts_with("web: the uid, gid and mode of the secret key have no effect"));
     }
 
     #[test]

@@ -567,7 +567,8 @@ pub fn unknown<'a>(typed: &str, known: impl Iterator<Item = &'a str>) -> ClientE
     };
     match known.min_by_key(distance) {
         Some(known) => error.hint(format!("did you mean {known}? Run `mesita ps` to list all services")),
-        None => error.hint("no services are deployed; run `mesita deploy FILE` to deploy one"),
+        None => error
+            .hint("no services are deployed, or your token does not cover them; run `mesita ps` to check"),
     }
 }
 
