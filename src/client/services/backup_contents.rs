@@ -2,18 +2,22 @@
 
 use std::path::PathBuf;
 
+use mesita_api::agent_names::machine_name;
 use mesita_api::copies::CopyState;
 use mesita_api::interfaces::volumes::Connection;
 use mesita_api::repositories::{
     CONTENTS_PATH, ContentsAction, ContentsRequest, ExistingFiles, RESTORE_FILES_PATH,
 };
 use mesita_api::transfers::{BackupFile, BackupStore, TransferRequest, Volume};
+use mesita_api::v1::AgentInfo;
 use mesita_volumes::contents::{self, Selection};
 pub use mesita_volumes::contents::{ListedFile, RestoredFiles};
 use mesita_volumes::link;
 
 use super::backup_files::{exchange, failed};
+use super::instances::active_agents;
 use super::operations::OperationClient;
+use super::projects::if_allowed;
 use crate::cluster::target::Target;
 use crate::{ClientError, Result};
 
@@ -134,18 +138,30 @@ impl<'a> BackupPath<'a> {
         Ok(ContentsRequest { agent_id, file, volume, path: self.path.clone(), action })
     }
 
-    /// The backup, with the agent of its node if the user has given only the node's name.
+    /// The backup, with the current agent of its node. A node that has been set up again has a new one.
     async fn located_file(&self) -> Result<BackupFile> {
-        let BackupStore::Node { agent_id, .. } = &self.file.store else { return Ok(self.file.clone()) };
-        if !agent_id.is_empty() {
+        let BackupStore::Node { node, agent_id, directory } = &self.file.store else {
             return Ok(self.file.clone());
-        }
-        let listed = self.operations.backups().await?.backups.into_iter();
-        let known = listed.map(|one| one.file.store).rfind(|store| store.is_same(&self.file.store));
-        let store = known.ok_or_else(|| {
-            ClientError::new(format!("the cluster has no backups in {}", self.file.store))
-                .hint("restore the whole volume, or read the backup on that node with restic or tar")
-        })?;
+        };
+        let agents = if_allowed(active_agents(self.target).await)?.unwrap_or_default();
+        let id_of = |agent: &AgentInfo| agent.id.as_ref().map(|id| id.value.clone());
+        let recorded = agents.iter().find(|agent| id_of(agent).as_ref() == Some(agent_id));
+        let named = || agents.iter().find(|agent| machine_name(agent).eq_ignore_ascii_case(node));
+        let store = match recorded.or_else(named).and_then(id_of) {
+            Some(agent_id) => {
+                BackupStore::Node { node: node.clone(), agent_id, directory: directory.clone() }
+            }
+            // A drained node is not active, but can still read its backups.
+            None if !agent_id.is_empty() => self.file.store.clone(),
+            None => {
+                let listed = self.operations.backups().await?.backups.into_iter();
+                let known = listed.map(|one| one.file.store).rfind(|store| store.is_same(&self.file.store));
+                known.ok_or_else(|| {
+                    ClientError::new(format!("no active node is named {node}"))
+                        .hint("run `mesita cluster status` to list the nodes")
+                })?
+            }
+        };
         Ok(BackupFile { store, name: self.file.name.clone() })
     }
 

@@ -98,3 +98,18 @@ fn a_damaged_backup_is_reported_until_a_later_backup_has_repaired_it() {
     assert!(backups.next().unwrap()["verificationFailure"].is_null());
     assert!(backups.find(|one| one["number"] == last).unwrap()["verificationFailure"].is_null());
 }
+
+#[test]
+fn only_a_restored_cluster_warns_that_its_repository_may_have_newer_snapshots() {
+    for is_restored in [false, true] {
+        let mut disks = Disks::with_repository(9);
+        disks.transfer(declared());
+        if is_restored {
+            disks.restore_snapshot();
+        }
+        let plan = disks.lose("a");
+        assert_eq!(plan.restores.len(), 1, "{plan:?}");
+        let warns = plan.warnings.iter().any(|warning| warning.ends_with("data.restic`"));
+        assert_eq!(warns, is_restored, "{plan:?}");
+    }
+}
