@@ -18,6 +18,7 @@ use mesita_api::projects::{Goal, ProjectChange, ProjectStatus};
 use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
 use mesita_definitions::AppSpec;
+use mesita_docker::engine::is_podman;
 use mesita_os::files::{private_directory, remove};
 use mesita_project::containers::{ProjectContainers, ServiceContainer};
 
@@ -251,6 +252,12 @@ async fn prepare(remote: &RemoteProject, options: &SaveOptions<'_>) -> Result<Pr
     let containers = remote.engine.list().await?;
     let helper_image = helper_image(remote, &containers)?;
     let volumes = volume_archive::data_volumes(&remote.engine).await?;
+    // Podman cannot archive the directory that contains the mounts of a stopped container.
+    if !volumes.is_empty() && is_podman().await.map_err(ProjectError::of_request)? {
+        let problem =
+            "checkpoints of volumes are not supported on Podman; use Docker Engine, which can be rootless";
+        return Err(ProjectError::Invalid(problem.to_owned()));
+    }
     let manifest = Manifest::new(&status, &deployed_apps(remote, &status).await?, volumes);
     for warning in unsaved::warnings(&remote.engine, &containers, &manifest.volumes).await? {
         options.reporter.warning(&warning);

@@ -14,7 +14,7 @@ use mesita_api::ApiError;
 use mesita_api::faults::Fault;
 use mesita_api::replicas::Replica;
 use mesita_docker::containerizer::owner_labels;
-use mesita_docker::engine::Engine;
+use mesita_docker::engine::{Engine, is_podman};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::LinkFaultsConfig;
@@ -119,6 +119,12 @@ impl Supervisor {
     async fn add(&mut self, id: u64, fault: Fault, replicas: Vec<Replica>) -> Result<(), ApiError> {
         self.relays.ensure_image().await?;
         let link = match fault {
+            // Podman lists a container that shares a network with the addresses of its owner, so no packet would match.
+            Fault::Link(_) if is_podman().await.map_err(RelayError::from)? => {
+                let problem =
+                    "network faults are not supported on Podman; use Docker Engine, which can be rootless";
+                return Err(ApiError::Invalid(problem.to_owned()));
+            }
             Fault::Link(fault) => {
                 BrokenLink { id, host: targets::host_addresses(&fault).await?, fault, replicas }
             }
