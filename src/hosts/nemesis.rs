@@ -213,7 +213,9 @@ async fn with_fault(
             is_stopped = waiting.await;
             host.free_disk()?;
             for replica in running {
-                if replica.intent() == Intent::Run && replica.run().phase != (Phase::Exited { code: 0 }) {
+                let has_completed =
+                    replica.definition.may_complete && replica.run().phase == Phase::Exited { code: 0 };
+                if replica.intent() == Intent::Run && !has_completed {
                     replica.start(&hosts.0)?;
                 }
             }

@@ -184,7 +184,8 @@ impl Program {
             (_, None) => Readiness::Running,
         };
         let invocation = Invocation { words, environment, directory };
-        Ok(Definition { name, host, invocation, files, readiness, timeout: self.timeout })
+        let may_complete = readiness == Readiness::Running && self.udp_ports.is_empty();
+        Ok(Definition { name, host, invocation, files, readiness, may_complete, timeout: self.timeout })
     }
 
     /// A relative path refers to the test's working directory, not to that of the replica.
@@ -255,6 +256,15 @@ mod tests {
         let readiness = |program: Program| program.replica(1, 0, Path::new("/disk")).unwrap().readiness;
         assert_eq!(readiness(Program::new("db").port(2).port(1)), Readiness::Tcp(2));
         assert_eq!(readiness(Program::new("db").udp_port(2)), Readiness::Running);
+    }
+
+    #[test]
+    fn a_program_with_a_port_is_expected_to_keep_running() {
+        let may_complete = |program: Program| program.replica(1, 0, Path::new("/disk")).unwrap().may_complete;
+        assert!(may_complete(Program::new("seed")));
+        assert!(
+            !may_complete(Program::new("db").port(1)) && !may_complete(Program::new("gossip").udp_port(1))
+        );
     }
 
     #[test]

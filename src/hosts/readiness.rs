@@ -117,9 +117,8 @@ fn prepare(shared: &Shared, replicas: &[Arc<Replica>]) -> Result<Vec<Run>, HostE
     let mut runs = Vec::new();
     for replica in replicas {
         let mut run = replica.run();
-        let may_complete = replica.definition.readiness == Readiness::Running;
         match (run.phase, run.intent) {
-            (Phase::Exited { code: 0 }, Intent::Run) if may_complete => {}
+            (Phase::Exited { code: 0 }, Intent::Run) if replica.definition.may_complete => {}
             (Phase::Exited { code }, Intent::Run) => {
                 return Err(shared.failed(format!("{} exited unexpectedly with code {code}", replica.name())));
             }
@@ -138,7 +137,7 @@ fn prepare(shared: &Shared, replicas: &[Arc<Replica>]) -> Result<Vec<Run>, HostE
 
 async fn check(shared: &Shared, replica: &Replica, run: Run) -> Result<(), Pending> {
     let definition = &replica.definition;
-    let has_completed = run.phase == Phase::Exited { code: 0 } && definition.readiness == Readiness::Running;
+    let has_completed = run.phase == Phase::Exited { code: 0 } && definition.may_complete;
     if run.intent == Intent::Stopped || has_completed && run.intent == Intent::Run {
         return Ok(());
     }

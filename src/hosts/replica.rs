@@ -37,6 +37,8 @@ pub(crate) struct Definition {
     /// Relative paths and their contents.
     pub(crate) files: Vec<(PathBuf, String)>,
     pub(crate) readiness: Readiness,
+    /// Whether an exit with code 0 is its expected end, because it has neither a port nor a readiness check.
+    pub(crate) may_complete: bool,
     pub(crate) timeout: Duration,
 }
 
