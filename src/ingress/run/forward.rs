@@ -28,6 +28,8 @@ use crate::core::request::{self as rules, Refusal};
 const MAX_ATTEMPTS: usize = 4;
 /// Maximum size of a body that the ingress keeps, so that it can send an idempotent request again.
 const MAX_KEPT_BODY_BYTES: u64 = 64 * 1024;
+/// Maximum time to wait for a short body that exceeds its route's limit, before rejecting the request.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The last instance that is left gets this many times the usual time to accept a connection.
 const LAST_CONNECT_FACTOR: u32 = 5;
 
@@ -151,6 +153,12 @@ impl<'a> Forwarding<'a> {
         }
         let (length, limit) = (body.size_hint().exact(), self.max_body_bytes);
         if length.zip(limit).is_some_and(|(length, limit)| length > limit) {
+            // Some clients lose the response if their request is reset while they are still sending it.
+            let is_short = length.is_some_and(|length| length <= MAX_KEPT_BODY_BYTES);
+            if is_short && !self.head.headers.contains_key(header::EXPECT) {
+                // The response is the same whether or not the body arrives.
+                let _ = timeout(DISCARD_TIMEOUT, Box::pin(body.collect())).await;
+            }
             return Err(Refusal::TooLarge);
         }
         if !self.head.method.is_idempotent() || length.is_none_or(|length| length > MAX_KEPT_BODY_BYTES) {
