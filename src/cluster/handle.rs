@@ -216,13 +216,18 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns an error if a part failed while the cluster was running, or if tasks, threads or files were left behind.
+    /// Also returns an error if a program on a virtual host has crashed without the test noticing; dropping the cluster
+    /// panics in that case.
     pub async fn shutdown(mut self) -> Result<(), ClusterError> {
+        let crashes = self.hosts.as_ref().map_or(Ok(()), Hosts::report_crashes);
         drop(self.thread.requests().take());
         let lost = || ClusterError::Left(vec!["the cluster's thread exited unexpectedly".to_owned()]);
-        match self.result.take() {
+        let stopped = match self.result.take() {
             Some(result) => result.await.unwrap_or_else(|_| Err(lost())),
             None => Err(lost()),
-        }
+        };
+        crashes?;
+        stopped
     }
 }
 
@@ -257,10 +262,14 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let is_shut_down = self.result.is_none();
         if std::thread::panicking() {
-            self.print_failure();
-        } else if let Some(hosts) =
-            self.hosts.as_ref().filter(|hosts| hosts.has_had_nemesis() && !is_shut_down)
-        {
+            return self.print_failure();
+        }
+        let Some(hosts) = self.hosts.as_ref().filter(|_| !is_shut_down) else { return };
+        if let Err(crashes) = hosts.report_crashes() {
+            self.is_kept.store(self.keeps_on_failure, Ordering::Release);
+            panic!("{crashes}");
+        }
+        if hosts.has_had_nemesis() {
             // The test may be returning an error. Its harness shows this output only in that case.
             eprint!("{}", hosts.report());
         }

@@ -204,6 +204,12 @@ impl Hosts {
         NemesisRun::start(self.clone(), &nemesis)
     }
 
+    /// Fails if a replica has exited unexpectedly, and no call has told the test. The cluster calls this when it stops.
+    #[doc(hidden)]
+    pub fn report_crashes(&self) -> Result<(), HostError> {
+        self.0.report_crashes(&self.0.replicas())
+    }
+
     /// Whether a nemesis has been started on these hosts.
     #[doc(hidden)]
     #[must_use]

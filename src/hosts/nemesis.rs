@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::core::excuse::Excuse;
 use crate::core::schedule::{Action, FaultKind, Schedule};
 use crate::error::HostError;
 use crate::host::Host;
@@ -172,6 +173,7 @@ async fn inject_until_stopped(
         if tokio::time::timeout(step.quiet, &mut stopped).await.is_ok() {
             return Ok(faults);
         }
+        restart_after_full_disks(&hosts)?;
         faults.push(step.to_string());
         let waiting = async { tokio::time::timeout(step.duration, &mut stopped).await.is_ok() };
         if with_fault(&hosts, step.action, waiting).await? {
@@ -208,18 +210,31 @@ async fn with_fault(
         }
         Action::FillDisk(number) => {
             let host = Host::new(&hosts.0, number);
-            let running = Vec::from_iter(hosts.0.replicas_on(number).filter(|replica| replica.is_running()));
+            let excuse_all = |freed| {
+                hosts.0.replicas_on(number).for_each(|replica| replica.excuse(Excuse::FullDisk { freed }));
+            };
+            excuse_all(None);
             host.fill_disk()?;
             is_stopped = waiting.await;
             host.free_disk()?;
-            for replica in running {
-                let has_completed =
-                    replica.definition.may_complete && replica.run().phase == Phase::Exited { code: 0 };
-                if replica.intent() == Intent::Run && !has_completed {
-                    replica.start(&hosts.0)?;
-                }
-            }
+            excuse_all(Some(hosts.0.history.now()));
+            restart_after_full_disks(hosts)?;
         }
     }
     Ok(is_stopped)
+}
+
+/// Restarts the replicas that a full disk has ended, as an operator would.
+fn restart_after_full_disks(hosts: &Hosts) -> Result<(), HostError> {
+    for replica in hosts.0.replicas() {
+        let run = replica.run();
+        let is_victim = matches!(
+            (run.phase, run.intent, run.excuse),
+            (Phase::Exited { .. }, Intent::Killed, Some(Excuse::FullDisk { .. }))
+        );
+        if is_victim && hosts.0.running_host(replica.definition.host).is_ok() {
+            replica.start(&hosts.0)?;
+        }
+    }
+    Ok(())
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::core::addresses;
 use crate::error::HostError;
 use crate::replica::{Intent, Phase, Replica, Run};
-use crate::shared::{Shared, lock};
+use crate::shared::{Shared, crash_of, lock};
 
 /// The first pause between checks. It doubles up to the maximum, so that slow programs are not flooded with requests.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -114,23 +114,23 @@ async fn check_until_ready(
 
 /// Restarts killed replicas, and returns the state of each replica.
 fn prepare(shared: &Shared, replicas: &[Arc<Replica>]) -> Result<Vec<Run>, HostError> {
-    let mut runs = Vec::new();
-    for replica in replicas {
-        let mut run = replica.run();
+    let mut runs = Vec::from_iter(replicas.iter().map(|replica| replica.run()));
+    // A crash is recorded before its phase changes, so this sees every crash that `runs` shows.
+    shared.report_crashes(replicas)?;
+    for (replica, run) in replicas.iter().zip(&mut runs) {
         match (run.phase, run.intent) {
             (Phase::Exited { code: 0 }, Intent::Run) if replica.definition.may_complete => {}
             (Phase::Exited { code }, Intent::Run) => {
-                return Err(shared.failed(format!("{} exited unexpectedly with code {code}", replica.name())));
+                return Err(shared.failed(crash_of(replica, code)));
             }
             (Phase::Exited { .. }, Intent::Killed) | (Phase::NotStarted, _)
                 if shared.running_host(replica.definition.host).is_ok() =>
             {
                 replica.start(shared)?;
-                run = replica.run();
+                *run = replica.run();
             }
             _ => {}
         }
-        runs.push(run);
     }
     Ok(runs)
 }
@@ -142,7 +142,8 @@ async fn check(shared: &Shared, replica: &Replica, run: Run) -> Result<(), Pendi
         return Ok(());
     }
     let host = shared.running_host(definition.host).map_err(Pending::Host)?;
-    if run.intent != Intent::Run || !matches!(run.phase, Phase::Running { .. }) {
+    let is_exiting = run.excuse.is_some_and(|excuse| excuse.predicts_exit(shared.history.now()));
+    if is_exiting || run.intent != Intent::Run || !matches!(run.phase, Phase::Running { .. }) {
         return Err(Pending::Exiting);
     }
     if run.is_paused {

@@ -17,6 +17,7 @@ use nix::sys::signal::Signal;
 
 use crate::command::Invocation;
 use crate::core::addresses::host_name;
+use crate::core::excuse::Excuse;
 use crate::core::log::{Log, LogMark};
 use crate::core::timeline::exit_of;
 use crate::error::HostError;
@@ -49,6 +50,8 @@ pub(crate) struct Replica {
     run: Mutex<Run>,
     /// The descendants of the main process when it was asked to exit. They cannot be found afterwards.
     last_descendants: Mutex<Vec<Process>>,
+    /// The exit code of a crash that the test has not been told about. It is kept even if the replica restarts.
+    unreported_crash: Mutex<Option<i32>>,
 }
 
 /// The current or last run of a replica.
@@ -56,6 +59,7 @@ pub(crate) struct Replica {
 pub(crate) struct Run {
     pub(crate) phase: Phase,
     pub(crate) intent: Intent,
+    pub(crate) excuse: Option<Excuse>,
     pub(crate) is_paused: bool,
     pub(crate) started: Mono,
     pub(crate) log_start: LogMark,
@@ -76,10 +80,10 @@ pub(crate) enum Phase {
 /// What the test expects of a replica, and therefore what its exit means.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Intent {
-    /// An exit is unexpected.
+    /// An exit without an [`Excuse`] is a crash.
     #[default]
     Run,
-    /// The test has killed it, and `wait_healthy` restarts it.
+    /// A fault has ended it, and `wait_healthy` restarts it.
     Killed,
     /// The test has stopped it, and only `start` restarts it.
     Stopped,
@@ -89,7 +93,13 @@ pub(crate) enum Intent {
 
 impl Replica {
     pub(crate) fn new(definition: Definition) -> Self {
-        Self { definition, log: Mutex::default(), run: Mutex::default(), last_descendants: Mutex::default() }
+        Self {
+            definition,
+            log: Mutex::default(),
+            run: Mutex::default(),
+            last_descendants: Mutex::default(),
+            unreported_crash: Mutex::default(),
+        }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -196,6 +206,8 @@ impl Replica {
     fn await_exit(&self, mut child: Child, output_ended: &mpsc::Receiver<()>, history: &History) {
         // The status is lost only if other code in the test process has reaped the child.
         let code = child.wait().map_or(u8::MAX, ended::exit_code).into();
+        // The cleanup below takes time, during which the test may stop a replica that has already crashed.
+        self.classify_exit(code, history.now());
         let group = child.id().cast_signed();
         let mut left = std::mem::take(&mut *lock(&self.last_descendants));
         left.extend(processes::snapshot().into_iter().filter(|process| process.group == group));
@@ -210,6 +222,30 @@ impl Replica {
         history.record(format!("{} {code}", exit_of(self.name())));
         run.phase = Phase::Exited { code };
         run.is_paused = false;
+    }
+
+    fn classify_exit(&self, code: i32, now: Mono) {
+        let mut run = lock(&self.run);
+        let has_completed = code == 0 && self.definition.may_complete;
+        match run.excuse.filter(|excuse| excuse.explains_exit(code, now)) {
+            _ if run.intent != Intent::Run => {}
+            None | Some(Excuse::FullDisk { .. }) if has_completed => {}
+            Some(_) => run.intent = Intent::Killed,
+            None => *lock(&self.unreported_crash) = Some(code),
+        }
+    }
+
+    /// Returns the exit code of a crash that the test has not been told about, and marks it as reported.
+    pub(crate) fn take_crash(&self) -> Option<i32> {
+        lock(&self.unreported_crash).take()
+    }
+
+    /// Declares that the running process may exit because of a fault.
+    pub(crate) fn excuse(&self, excuse: Excuse) {
+        let mut run = lock(&self.run);
+        if matches!(run.phase, Phase::Running { .. }) {
+            run.excuse = Some(excuse);
+        }
     }
 
     /// Declares that the running process is about to exit, and why. A later crash of the host does not undo a stop.

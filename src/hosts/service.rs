@@ -10,6 +10,7 @@ use std::{fmt, fs};
 use nix::sys::signal::Signal;
 
 use crate::command::Output;
+use crate::core::excuse::Excuse;
 use crate::core::log::{Line, LogMark, MAX_LOG_BYTES};
 use crate::error::HostError;
 use crate::host::Host;
@@ -228,8 +229,10 @@ impl Service {
     /// Starts the replicas that are not running, with their existing data. Use `wait_healthy` to wait until they are ready.
     ///
     /// # Errors
-    /// Returns an error if the program cannot be executed, or if a replica's host is down or paused.
+    /// Returns an error if the program cannot be executed, or if a replica's host is down or paused. Also returns an
+    /// error, once, if a replica has exited unexpectedly. To accept that exit, call [`Service::wait_exit`] first.
     pub async fn start(&self) -> Result<(), HostError> {
+        self.shared.report_crashes(self.selected()?)?;
         self.selected()?.iter().try_for_each(|replica| replica.start(&self.shared))
     }
 
@@ -287,8 +290,9 @@ impl Service {
 
     /// Sends a signal such as `HUP` or `SIGTERM` to the main process, without waiting for its effect.
     ///
-    /// After `TERM`, `INT`, `QUIT` or `KILL`, `wait_healthy` waits for the process to exit, and restarts it. An exit
-    /// after any other signal is a failure of the service.
+    /// After `TERM`, `INT`, `QUIT` or `KILL`, `wait_healthy` waits up to ten seconds for the process to exit, and restarts
+    /// it. A later exit is expected only if its code is 0 or stands for that signal. An exit after any other signal is a
+    /// failure of the service.
     ///
     /// # Errors
     /// Returns an error if the service is not running or the signal is unknown.
@@ -300,8 +304,12 @@ impl Service {
         let replicas = self.running()?;
         self.shared.record_fault(format!("sending {parsed} to {self}"));
         for replica in replicas {
-            if matches!(parsed, Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT | Signal::SIGKILL) {
-                replica.expect_exit(Intent::Killed);
+            match parsed {
+                Signal::SIGKILL => replica.expect_exit(Intent::Killed),
+                Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT => {
+                    replica.excuse(Excuse::Signal { number: parsed as i32, sent: self.shared.history.now() });
+                }
+                _ => {}
             }
             replica.signal(parsed);
         }
@@ -309,7 +317,8 @@ impl Service {
     }
 
     /// Waits until the replica is no longer running, and returns its exit code. If it was terminated by a signal, the
-    /// code is 128 plus the signal number.
+    /// code is 128 plus the signal number. The test has then seen this exit, so it no longer fails `start` or the
+    /// cluster's shutdown.
     ///
     /// # Errors
     /// Returns an error if the timeout expires.
@@ -320,7 +329,9 @@ impl Service {
             Phase::Running { .. } => Ok(None),
             Phase::NotStarted => Err(HostError::NotRunning { service: self.to_string() }),
         };
-        self.shared.wait_for(&format!("{} to exit", replica.name()), timeout, exit_code).await
+        let code = self.shared.wait_for(&format!("{} to exit", replica.name()), timeout, exit_code).await?;
+        replica.take_crash();
+        Ok(code)
     }
 
     async fn wait_all_exited(&self, replicas: &[Arc<Replica>], timeout: Duration) -> Result<(), HostError> {

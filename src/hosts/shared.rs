@@ -111,6 +111,10 @@ impl History {
     }
 }
 
+pub(crate) fn crash_of(replica: &Replica, code: i32) -> String {
+    format!("{} exited unexpectedly with code {code}", replica.name())
+}
+
 /// Erases the type of a task. Tokio compiles a lot of code for each type that it spawns, and every test pays for that.
 pub(crate) fn boxed<T>(task: impl Future<Output = T> + Send + 'static) -> BoxFuture<'static, T> {
     Box::pin(task)
@@ -192,6 +196,13 @@ impl Shared {
 
     pub(crate) fn failed(&self, problem: String) -> HostError {
         HostError::Failed { problem, report: self.report() }
+    }
+
+    /// Fails if any of these replicas has crashed without the test being told. Each crash is reported once.
+    pub(crate) fn report_crashes(&self, replicas: &[Arc<Replica>]) -> Result<(), HostError> {
+        let crashes = replicas.iter().filter_map(|replica| Some(crash_of(replica, replica.take_crash()?)));
+        let crashes = Vec::from_iter(crashes);
+        if crashes.is_empty() { Ok(()) } else { Err(self.failed(crashes.join("; "))) }
     }
 
     pub(crate) fn report(&self) -> String {

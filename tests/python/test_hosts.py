@@ -266,6 +266,13 @@ def test_a_nemesis_fails_if_a_replica_does_not_recover(mesita_hosts):
         wait_for_crashes(mesita_hosts, 1)
 
 
+def test_a_crash_that_the_test_has_not_noticed_fails_the_cluster():
+    with pytest.raises(mesita.ServiceError, match="db-1 exited unexpectedly with code 4"), mesita.Cluster(virtual_hosts=True) as cluster:
+        cluster.hosts.spawn("sh", ["-c", "exit 4"], name="db")
+        wait_until(lambda: "db-1 exited with code 4" in cluster.hosts.report())
+    cluster.close()
+
+
 FAILING_TESTS = """
 import time, mesita
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from ._driver import Driver, find_program
 from ._errors import DefinitionError, Error, ServiceError, WaitTimeoutError
 from ._faults import Outage
+from ._host import call_hosts
 from ._hosts import Hosts
 from ._project import Project
 
@@ -138,7 +139,17 @@ class Cluster:
         return Outage(self._driver, **self._driver.call("loseAgent", number=number))
 
     def close(self) -> None:
-        """Remove all projects and stop the cluster. Programs on virtual hosts get three seconds after SIGTERM."""
+        """Remove all projects and stop the cluster. Programs on virtual hosts get three seconds after SIGTERM.
+
+        Raises `ServiceError` if one of those programs has crashed without the test noticing.
+        """
+        try:
+            if self._hosts in OPEN_HOSTS:
+                call_hosts(self._driver, "reportCrashes")
+        finally:
+            self._stop()
+
+    def _stop(self) -> None:
         if self._hosts in OPEN_HOSTS:
             OPEN_HOSTS.remove(self._hosts)
         code = self._driver.close()
@@ -155,4 +166,7 @@ class Cluster:
                 with contextlib.suppress(Error):
                     print(f"mesita: virtual hosts\n{self.hosts.report()}", file=sys.stderr)
         finally:
-            self.close()
+            if error is None:
+                self.close()
+            else:
+                self._stop()

@@ -68,6 +68,18 @@ fn a_program_that_does_not_survive_a_crash_fails_the_run() {
 }
 
 #[test]
+fn a_program_that_exits_just_after_a_full_disk_is_restarted() {
+    let Some(lab) = Lab::new() else { return };
+    // It notices the full disk, but exits only when there is space again.
+    let script =
+        "echo up; while echo row >>rows && rm rows; do :; done; until echo row >>rows; do :; done; exit 1";
+    let db = lab.run(shell("db", &format!("exec 2>/dev/null; {script}")).ready_log("up")).unwrap();
+    let nemesis = quick().faults([FaultKind::FullDisk]).on_hosts([0]).seed(3);
+    lab.with_nemesis(nemesis, || wait_reported(&lab, "db-1 exited with code 1", 1)).unwrap();
+    assert!(db.logs().unwrap().starts_with("up\nup\n"));
+}
+
+#[test]
 fn a_run_without_faults_is_not_a_success() {
     let Some(lab) = Lab::new() else { return };
     let hourly = Nemesis::new().fault_duration(Duration::from_secs(3_600));

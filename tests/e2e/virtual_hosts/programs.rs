@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use mesita::hosts::{HostError, Program};
+use mesita::hosts::{BlockingService, HostError, Program};
 
 use super::{Lab, PATIENTLY, problem, python, shell};
-use crate::support::{DEADLINE, request};
+use crate::support::{DEADLINE, request, wait_for};
 
 /// The timeout of a wait that cannot succeed.
 const SHORT: Duration = Duration::from_millis(300);
@@ -71,7 +71,7 @@ fn a_timeout_says_why_a_replica_is_not_ready() {
         let service = lab.spawn(program).unwrap();
         service.wait_for_log("up", DEADLINE).unwrap();
         // On a busy machine, a single check can take longer than the timeout.
-        let reason = crate::support::wait_for("a finished check", || {
+        let reason = wait_for("a finished check", || {
             Some(problem(service.wait_healthy(SHORT))).filter(|reason| !reason.ends_with("has not finished"))
         });
         assert!(reason.contains(expected), "{reason}");
@@ -112,6 +112,60 @@ fn an_exit_after_a_harmless_signal_is_a_failure() {
     app.signal("SIGUSR1").unwrap();
     assert_eq!(app.wait_exit(DEADLINE).unwrap(), 7);
     assert_eq!(problem(lab.wait_healthy(DEADLINE)), "app-1 exited unexpectedly with code 7");
+}
+
+/// A service that ignores QUIT, and exits with code 7 on USR1.
+fn run_fragile(lab: &Lab) -> BlockingService {
+    let script = "trap 'echo dumped' QUIT; trap 'exit 7' USR1; echo up; while true; do sleep 0.05; done";
+    lab.run(shell("app", script).ready_log("up")).unwrap()
+}
+
+/// Makes that service crash, without a call that would report the exit.
+fn crash(lab: &Lab, app: &BlockingService) {
+    app.signal("USR1").unwrap();
+    wait_for("the exit", || lab.report().contains("agent-0: exited with code 7").then_some(()));
+}
+
+const CRASHED: &str = "app-1 exited unexpectedly with code 7";
+
+#[test]
+fn a_restart_reports_a_crash_once_unless_the_test_has_seen_it() {
+    let Some(lab) = Lab::new() else { return };
+    let app = run_fragile(&lab);
+    crash(&lab, &app);
+    assert_eq!(problem(app.restart()), CRASHED);
+    app.start().unwrap();
+    app.wait_healthy(DEADLINE).unwrap();
+    crash(&lab, &app);
+    assert_eq!(app.wait_exit(DEADLINE).unwrap(), 7);
+    app.restart().unwrap();
+    lab.cluster.shutdown().unwrap();
+}
+
+#[test]
+fn an_unnoticed_crash_fails_the_shutdown_or_the_drop_of_the_cluster() {
+    let Some(lab) = Lab::new() else { return };
+    crash(&lab, &run_fragile(&lab));
+    let error = lab.cluster.shutdown().unwrap_err().to_string();
+    assert!(error.starts_with(CRASHED), "{error}");
+
+    let lab = Lab::start();
+    crash(&lab, &run_fragile(&lab));
+    let Lab { cluster, hosts } = lab;
+    let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(cluster))).unwrap_err();
+    assert!(panic.downcast_ref::<String>().unwrap().starts_with(CRASHED));
+    assert!(matches!(hosts.heal(), Err(HostError::Stopped)), "the cluster still stops");
+}
+
+#[test]
+fn a_program_that_survives_quit_becomes_healthy_and_can_still_crash() {
+    let Some(lab) = Lab::new() else { return };
+    let app = run_fragile(&lab);
+    app.signal("QUIT").unwrap();
+    lab.wait_healthy(DEADLINE).unwrap();
+    assert_eq!(app.logs().unwrap(), "up\ndumped\n");
+    crash(&lab, &app);
+    assert_eq!(problem(lab.wait_healthy(DEADLINE)), CRASHED);
 }
 
 #[test]

@@ -103,6 +103,7 @@ impl HostsDriver {
             }
             HostsCall::FinishNemesis { run } => self.take_nemesis(run)?.finish().await?.faults.into(),
             HostsCall::DropNemesis { run } => self.take_nemesis(run).map(drop)?.into(),
+            HostsCall::ReportCrashes => hosts.report_crashes()?.into(),
         })
     }
 

@@ -24,6 +24,7 @@ pub(in crate::commands::with) enum HostsCall {
     StartNemesis(NemesisArguments),
     FinishNemesis { run: usize },
     DropNemesis { run: usize },
+    ReportCrashes,
 }
 
 /// A call of one host.

@@ -1,0 +1,59 @@
+//! Faults that a program may or may not survive, and which of its exits they explain.
+
+use std::time::Duration;
+
+use mesita_base::time::Mono;
+
+/// How long after such a fault any exit is attributed to it.
+pub(crate) const REACTION_TIME: Duration = Duration::from_secs(10);
+/// Shells add this to the number of the signal that terminated a process.
+const SIGNAL_EXIT_BASE: i32 = 128;
+
+/// Why an exit would not be a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Excuse {
+    /// The test has sent a signal that usually terminates a program.
+    Signal { number: i32, sent: Mono },
+    /// A nemesis has filled the disk. `freed` is `None` while it is full.
+    FullDisk { freed: Option<Mono> },
+}
+
+impl Excuse {
+    pub(crate) fn explains_exit(self, code: i32, now: Mono) -> bool {
+        match self {
+            // A graceful shutdown may take any time.
+            Self::Signal { number, .. } => {
+                self.predicts_exit(now) || code == 0 || code == SIGNAL_EXIT_BASE + number
+            }
+            Self::FullDisk { freed } => freed.is_none_or(|freed| now.since(freed) < REACTION_TIME),
+        }
+    }
+
+    /// Whether the program is probably exiting, even if it still passes its readiness check.
+    pub(crate) fn predicts_exit(self, now: Mono) -> bool {
+        matches!(self, Self::Signal { sent, .. } if now.since(sent) < REACTION_TIME)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_survived_signal_explains_only_a_graceful_exit() {
+        let (sent, late) = (Mono::default(), Mono::default().after(REACTION_TIME));
+        let term = Excuse::Signal { number: 15, sent };
+        assert!(term.predicts_exit(sent) && term.explains_exit(2, sent));
+        assert!(!term.predicts_exit(late));
+        assert_eq!([0, 143, 1, 139].map(|code| term.explains_exit(code, late)), [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_full_disk_explains_exits_until_shortly_after_it_has_space_again() {
+        let (start, late) = (Mono::default(), Mono::default().after(REACTION_TIME));
+        assert!(Excuse::FullDisk { freed: None }.explains_exit(1, late));
+        let freed = Excuse::FullDisk { freed: Some(start) };
+        assert!(freed.explains_exit(1, start) && !freed.explains_exit(1, late));
+        assert!(!freed.predicts_exit(start));
+    }
+}
