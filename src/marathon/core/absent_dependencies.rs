@@ -2,7 +2,7 @@
 //!
 //! `depends_on` orders the first start of each configuration ([`super::dependencies`]). After that, a dependency never
 //! keeps an app down. If both stop at the same time, for example when their host reboots, the dependency only gets a
-//! head start of at most [`HEAD_START`].
+//! head start of at most [`HEAD_START`]. It starts again when a node or its Docker Engine returns from an outage.
 
 use std::time::Duration;
 
@@ -51,6 +51,14 @@ impl Services {
             self.dirty_apps.extend(waiting);
         }
         if let Absence::AwaitedUntil(end) = absence { Some(end) } else { None }
+    }
+
+    /// Gives absent apps a new head start, because a node can run tasks again. They may have been waiting for it.
+    pub(super) fn renew_head_starts(&mut self) {
+        for (id, app) in self.apps.iter_mut().filter(|(_, app)| app.absence != Absence::Present) {
+            app.absence = Absence::Present;
+            self.dirty_apps.insert(id.clone());
+        }
     }
 
     /// Whether new instances with this definition can start: their secrets exist, and no dependency has a head start.

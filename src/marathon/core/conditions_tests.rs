@@ -173,3 +173,21 @@ fn an_earlier_failure_is_not_the_last_reason() {
     nodes.report(&second, TaskUnreachable);
     assert!(nodes.last_reason("/db").contains("which has been down"), "{}", nodes.last_reason("/db"));
 }
+
+#[test]
+fn a_database_gets_its_head_start_when_the_engine_returns_from_a_long_outage() {
+    let mut dependent = web(1, &json!({}));
+    dependent["labels"]["mesita/depends-on"] = json!("db");
+    let mut nodes = Nodes::running(&[database(&json!({})), dependent]);
+    nodes.start_all();
+    let tasks = nodes.script.tasks();
+    assert_eq!(tasks.len(), 2);
+    ["a", "b", "c"].into_iter().for_each(|host| nodes.set_condition(host, Condition::EngineDown));
+    nodes.report(&tasks, TaskFailed);
+    nodes.script.run_for(seconds(60));
+    ["a", "b", "c"].into_iter().for_each(|host| nodes.heal(host));
+    for app in ["db.", "web."] {
+        let launched = nodes.start_all();
+        assert!(launched.len() == 1 && launched[0].starts_with(app), "{launched:?}");
+    }
+}

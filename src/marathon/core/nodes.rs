@@ -146,6 +146,12 @@ impl Services {
             {
                 self.link.note_returned_agent();
             }
+            let is_usable =
+                |agent: &KnownAgent| agent.is_reachable && agent.conditions.obstacle(true).is_none();
+            if self.nodes.get(&id).is_some_and(|old| !is_usable(old)) && agent.as_ref().is_some_and(is_usable)
+            {
+                self.renew_head_starts();
+            }
             let is_faulty = |agent: &KnownAgent| !agent.conditions.is_empty();
             are_conditions_changed |= self.nodes.get(&id).into_iter().chain(&agent).any(is_faulty);
             self.operations.note_agent(&id, self.nodes.get(&id), agent.as_ref());
