@@ -17,6 +17,7 @@ use mesita_base::time::Clock as _;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
+use mesita_docker::engine::is_podman;
 
 use super::steps::{Line, Steps};
 use super::{Event, Session};
@@ -100,7 +101,8 @@ impl<'a> Follower<'a> {
             }
             Verdict::Failed(failure) => return Err(self.error(&failure)),
         }
-        if asks_engine && !self.session.is_dry_run {
+        // Podman runs its own health checks only under systemd, so it may never agree.
+        if asks_engine && !self.session.is_dry_run && !is_podman().await.map_err(ClientError::of)? {
             report(self.session, self.steps.advance_to("Started"));
             let here: BTreeSet<String> =
                 self.engine.list().await?.into_iter().map(|container| container.name).collect();

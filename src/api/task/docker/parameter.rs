@@ -201,6 +201,8 @@ impl Parameter {
             "log-driver" => Self::LogDriver(value.to_owned()),
             "platform" if is_platform(value) => Self::Platform(value.to_owned()),
             "platform" => return Err(bad("OS[/ARCH[/VARIANT]], such as linux/amd64")),
+            "userns" if is_user_namespace(value) => Self::Userns(value.to_owned()),
+            "userns" => return Err(bad("host, or on Podman keep-id[:OPTIONS], auto[:OPTIONS] or nomap")),
             "publish" | "p" => match PublishedPort::parse(value)? {
                 (port, None) => Self::Publish(port),
                 (port, Some(last)) => Self::PublishInRange(port, last),
@@ -312,7 +314,6 @@ fn word(key: &str) -> Option<(&'static [&'static str], Make<String>)> {
         "cgroupns" => (&["host", "private"], Parameter::Cgroupns),
         "ipc" => (&["private", "none", "shareable", "host"], Parameter::Ipc),
         "pid" => (&["host"], Parameter::Pid),
-        "userns" => (&["host"], Parameter::Userns),
         "uts" => (&["host"], Parameter::Uts),
         _ => return None,
     })
@@ -351,6 +352,14 @@ fn disk_limit(limit: DiskLimit, value: &str) -> Option<Parameter> {
 
 fn cpus(value: &str) -> Option<Parameter> {
     Some(Parameter::Cpus(Spelled::new(thousandths(value)?, value)))
+}
+
+/// Excludes the modes that join an existing namespace, which may have more privileges.
+fn is_user_namespace(mode: &str) -> bool {
+    match mode.split_once(':') {
+        None => ["host", "keep-id", "auto", "nomap"].contains(&mode),
+        Some((name, _)) => ["keep-id", "auto"].contains(&name),
+    }
 }
 
 fn is_platform(text: &str) -> bool {

@@ -322,3 +322,19 @@ fn flags_are_written_as_they_were_read() {
         assert!(flags.iter().any(|(tested, _)| *tested == key), "{key} has no example");
     }
 }
+
+#[test]
+fn podmans_user_namespaces_are_accepted_unless_they_join_another_one() {
+    for (mode, needs_permission) in [
+        ("keep-id", false),
+        ("keep-id:uid=1000,gid=1000", false),
+        ("host", true),
+        ("auto:uidmapping=0:0:1", true),
+    ] {
+        let parameter = Parameter::parse("userns", mode).unwrap();
+        assert_eq!(parameter.needed_permission().is_some(), needs_permission, "{mode}");
+    }
+    for mode in ["container:db", "ns:/proc/1/ns/user", "keepid", ""] {
+        assert!(Parameter::parse("userns", mode).unwrap_err().contains("keep-id"), "{mode}");
+    }
+}

@@ -105,11 +105,9 @@ impl Parameter {
                     .then_some(Permission::Capability(name));
             }
             Self::Mount(mount) => return mount_permission(&mount.source),
-            Self::Ipc(mode)
-            | Self::Pid(mode)
-            | Self::Userns(mode)
-            | Self::Uts(mode)
-            | Self::Cgroupns(mode) => mode == "host",
+            Self::Ipc(mode) | Self::Pid(mode) | Self::Uts(mode) | Self::Cgroupns(mode) => mode == "host",
+            // Podman's options can map a user of the container to any user of the host.
+            Self::Userns(mode) => mode == "host" || mode.contains("mapping"),
             // Any container of the engine may have more power, or belong to others. A link reveals its environment.
             Self::IpcOf(other)
             | Self::PidOf(other)
