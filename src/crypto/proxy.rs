@@ -138,7 +138,8 @@ where
     E: From<io::Error>,
     F: Future<Output = Result<Box<dyn ServerStream>, E>>,
 {
-    let proxy = proxies.intercept(url).filter(|_| url.scheme_str() == Some("https") && !is_loopback(url));
+    let may_use_proxy = url.scheme_str() == Some("https") && !url.host().is_some_and(is_loopback);
+    let proxy = proxies.intercept(url).filter(|_| may_use_proxy);
     let Some(proxy) = proxy else { return direct().await };
     let late_direct = async {
         tokio::time::sleep(PROXY_HEAD_START).await;
@@ -155,8 +156,10 @@ where
     direct().await.map_err(|_| io::Error::other(problem).into())
 }
 
-fn is_loopback(url: &Uri) -> bool {
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+/// Whether the host of a URL is this machine. A proxy would connect to its own loopback address instead.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']);
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 

@@ -22,14 +22,14 @@ mod tls {
     use std::sync::Arc;
 
     use hyper::Uri;
+    use rustls::ClientConfig;
     use rustls::pki_types::ServerName;
-    use rustls::{ClientConfig, RootCertStore};
     use tokio::net::TcpStream;
     use tokio_rustls::TlsConnector;
 
     use super::ServerStream;
     use crate::TlsError;
-    use crate::tls_config::{ServerTrust, machine_authorities};
+    use crate::tls_config::{Authorities, ServerTrust, machine_authorities};
 
     /// Connects an HTTP client through `C`, with TLS if the URL begins with `https://`.
     pub type Connector<C> = hyper_rustls::HttpsConnector<C>;
@@ -40,7 +40,7 @@ mod tls {
     /// This machine has no trusted authorities. The text says what to do.
     pub fn connector<C>(inner: C, url: &Uri) -> Result<Connector<C>, TlsError> {
         let trusted =
-            if url.scheme_str() == Some("https") { machine_authorities()? } else { RootCertStore::empty() };
+            if url.scheme_str() == Some("https") { machine_authorities()? } else { Authorities::none() };
         Ok(Connector::from((inner, config(ServerTrust::Authorities(trusted))?)))
     }
 
@@ -53,7 +53,7 @@ mod tls {
     }
 
     pub(super) async fn connect_trusting(
-        authorities: RootCertStore,
+        authorities: Authorities,
         host: &str,
         stream: TcpStream,
     ) -> Result<Box<dyn ServerStream>, TlsError> {
@@ -102,18 +102,23 @@ mod tls {
 mod tests {
     use std::sync::Arc;
 
+    use rustls::ServerConfig;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-    use rustls::{RootCertStore, ServerConfig};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
     use tokio_rustls::TlsAcceptor;
 
     use super::tls::connect_trusting;
+    use crate::tls_config::Authorities;
 
     /// Greets every client over TLS, with a certificate for `marathon.example`. Returns its address and certificate.
-    async fn start_server() -> (String, CertificateDer<'static>) {
+    async fn start_server(
+        change: impl FnOnce(&mut rcgen::CertificateParams),
+    ) -> (String, CertificateDer<'static>) {
         let key = rcgen::KeyPair::generate().expect("a key");
-        let parameters = rcgen::CertificateParams::new(vec!["marathon.example".to_owned()]).expect("a name");
+        let mut parameters =
+            rcgen::CertificateParams::new(vec!["marathon.example".to_owned()]).expect("a name");
+        change(&mut parameters);
         let certificate = parameters.self_signed(&key).expect("a certificate").der().clone();
         let secret = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -138,20 +143,31 @@ mod tests {
         (address, certificate)
     }
 
+    /// The greeting of a server, for a client that trusts these certificates.
+    async fn greeting(address: &str, trusted: &[&CertificateDer<'static>], host: &str) -> Option<String> {
+        let authorities = Authorities::new(trusted.iter().copied().cloned().collect());
+        let stream = TcpStream::connect(address).await.expect("connected");
+        let (mut stream, mut text) = (connect_trusting(authorities, host, stream).await.ok()?, String::new());
+        stream.read_to_string(&mut text).await.expect("readable");
+        Some(text)
+    }
+
     #[tokio::test]
     async fn only_trusted_certificates_for_the_right_host_are_accepted() {
-        let (address, certificate) = start_server().await;
-        let mut trusted = RootCertStore::empty();
-        trusted.add(certificate).expect("a certificate");
-        let connected = async |authorities: &RootCertStore, host: &str| {
-            let stream = TcpStream::connect(&address).await.expect("connected");
-            connect_trusting(authorities.clone(), host, stream).await
-        };
-        let mut stream = connected(&trusted, "marathon.example").await.expect("a connection");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).await.expect("readable");
-        assert_eq!(text, "hello");
-        assert!(connected(&trusted, "other.example").await.is_err());
-        assert!(connected(&RootCertStore::empty(), "marathon.example").await.is_err());
+        for is_ca in [rcgen::IsCa::NoCa, rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained)] {
+            let (address, own) = start_server(|parameters| parameters.is_ca = is_ca).await;
+            let (_, lookalike) = start_server(|parameters| parameters.is_ca = is_ca).await;
+            assert_eq!(greeting(&address, &[&own], "marathon.example").await.as_deref(), Some("hello"));
+            assert_eq!(greeting(&address, &[&own], "other.example").await, None);
+            assert_eq!(greeting(&address, &[&lookalike], "marathon.example").await, None);
+            assert_eq!(greeting(&address, &[], "marathon.example").await, None);
+
+            let (address, expired) = start_server(|parameters| {
+                parameters.is_ca = is_ca;
+                parameters.not_after = rcgen::date_time_ymd(2001, 1, 1);
+            })
+            .await;
+            assert_eq!(greeting(&address, &[&expired], "marathon.example").await, None);
+        }
     }
 }

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
-use rustls::client::WantsClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
+    SignatureScheme,
+};
 
 use crate::TlsError;
 
@@ -14,12 +18,41 @@ use crate::TlsError;
 #[derive(Debug)]
 pub enum ServerTrust {
     /// Those that one of these authorities has issued for the name of the server.
-    Authorities(RootCertStore),
+    Authorities(Authorities),
     /// All of them.
     AnyCertificate {
         /// Whether the server must prove that it has the key of its certificate.
         checks_key: bool,
     },
+}
+
+/// Trusted certificates: those of CAs, and self-signed ones of servers.
+#[derive(Clone, Debug)]
+pub struct Authorities {
+    anchors: RootCertStore,
+    certificates: Vec<CertificateDer<'static>>,
+}
+
+impl Authorities {
+    /// Skips the certificates that only other programs can read, which systems also have.
+    #[must_use]
+    pub fn new(certificates: Vec<CertificateDer<'static>>) -> Self {
+        let mut anchors = RootCertStore::empty();
+        anchors.add_parsable_certificates(certificates.iter().cloned());
+        Self { anchors, certificates }
+    }
+
+    /// Trusts nothing.
+    #[must_use]
+    pub fn none() -> Self {
+        Self::new(Vec::new())
+    }
+
+    /// Whether none of the certificates can be used.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.anchors.is_empty()
+    }
 }
 
 impl ServerTrust {
@@ -33,30 +66,23 @@ impl ServerTrust {
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(failed)?;
-        Ok(match self {
-            Self::Authorities(authorities) => builder.with_root_certificates(authorities),
-            Self::AnyCertificate { checks_key } => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyCertificate { algorithms, checks_key })),
-        })
+        Ok(builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier { trust: self, algorithms })))
     }
-}
 
-/// The authorities with these certificates. Skips those that only other programs can read, which systems also have.
-#[must_use]
-pub fn authorities(certificates: Vec<CertificateDer<'static>>) -> RootCertStore {
-    let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(certificates);
-    authorities
+    const fn checks_key(&self) -> bool {
+        !matches!(self, Self::AnyCertificate { checks_key: false })
+    }
 }
 
 /// The authorities that this machine trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 ///
 /// # Errors
 /// There are none. The text says what to do.
-pub fn machine_authorities() -> Result<RootCertStore, TlsError> {
+pub fn machine_authorities() -> Result<Authorities, TlsError> {
     let found = rustls_native_certs::load_native_certs();
-    let authorities = authorities(found.certs);
+    let authorities = Authorities::new(found.certs);
     if !authorities.is_empty() {
         return Ok(authorities);
     }
@@ -64,22 +90,40 @@ pub fn machine_authorities() -> Result<RootCertStore, TlsError> {
     Err(TlsError::NoAuthorities(cause))
 }
 
-/// The verifier for [`ServerTrust::AnyCertificate`].
 #[derive(Debug)]
-struct AnyCertificate {
+struct Verifier {
+    trust: ServerTrust,
     algorithms: WebPkiSupportedAlgorithms,
-    checks_key: bool,
 }
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let ServerTrust::Authorities(trusted) = &self.trust else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let algorithms = self.algorithms.all;
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &trusted.anchors,
+            intermediates,
+            now,
+            algorithms,
+        ) {
+            // `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects for a server after it has
+            // checked the dates. OpenSSL and Go accept one that is itself trusted.
+            Err(Error::InvalidCertificate(CertificateError::Other(_)))
+                if trusted.certificates.iter().any(|one| one == certificate) => {}
+            verified => verified?,
+        }
+        verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -89,7 +133,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if self.checks_key {
+        if self.trust.checks_key() {
             verify_tls12_signature(message, certificate, signature, &self.algorithms)
         } else {
             Ok(HandshakeSignatureValid::assertion())
@@ -102,7 +146,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if self.checks_key {
+        if self.trust.checks_key() {
             verify_tls13_signature(message, certificate, signature, &self.algorithms)
         } else {
             Ok(HandshakeSignatureValid::assertion())

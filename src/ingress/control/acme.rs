@@ -23,10 +23,10 @@ use mesita_base::text::root_cause;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_crypto::proxy::Outbound;
 use mesita_crypto::tls_client;
-use mesita_crypto::tls_config::ServerTrust;
+use mesita_crypto::tls_config::{Authorities, ServerTrust};
+use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use tokio::sync::{Mutex, watch};
 
@@ -333,10 +333,7 @@ async fn challenge_problem(order: &mut Order) -> Result<String, OrderError> {
 
 /// Settings for TLS that trust only the authorities in a file.
 fn trusting(path: &Path) -> Result<ClientConfig, Box<dyn std::error::Error>> {
-    let mut authorities = RootCertStore::empty();
-    for authority in CertificateDer::pem_file_iter(path)? {
-        authorities.add(authority?)?;
-    }
+    let authorities = Authorities::new(CertificateDer::pem_file_iter(path)?.collect::<Result<_, _>>()?);
     if authorities.is_empty() {
         return Err("it contains no PEM certificate".into());
     }

@@ -4,7 +4,6 @@
 //! unlike the library's checksums, this one is supported by every S3 implementation.
 
 use std::error::Error;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,10 +81,7 @@ impl Transport {
             ))
         })?;
         let token = Some(token.trim().to_owned()).filter(|token| !token.is_empty());
-        // The loopback of a proxy is that of another machine.
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let is_local =
-            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        let is_local = url.host_str().is_some_and(mesita_crypto::proxy::is_loopback);
         let endpoint = url.origin().ascii_serialization() + url.path().trim_end_matches('/');
         Ok(Self {
             place: Bucket { endpoint, ..place.clone() },
