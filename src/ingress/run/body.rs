@@ -10,6 +10,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::HeaderMap;
 use mesita_base::text::root_cause;
 
+use super::client_body::ClientBody;
 use super::encoder::Encoder;
 use super::instance::{Connection, Instance};
 use super::lock;
@@ -20,7 +21,7 @@ type BodyError = Box<dyn std::error::Error + Send + Sync>;
 /// The body of a request to an instance.
 pub(super) enum RequestBody {
     Whole(Bytes),
-    Streamed { body: Incoming, limit: Option<u64>, upload: Arc<Upload> },
+    Streamed { body: ClientBody, limit: Option<u64>, upload: Arc<Upload> },
 }
 
 /// How far a streamed body has come: its state, and the number of its bytes.
@@ -48,7 +49,7 @@ impl Upload {
 }
 
 impl RequestBody {
-    pub(super) fn streamed(body: Incoming, limit: Option<u64>) -> Self {
+    pub(super) fn streamed(body: ClientBody, limit: Option<u64>) -> Self {
         Self::Streamed { body, limit, upload: Arc::default() }
     }
 

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::Shared;
 use super::body::{RequestBody, ResponseBody, Upload, UploadState};
+use super::client_body::ClientBody;
 use super::instance::{Connection, Instance};
 use super::request::Exchange;
 use super::table::Destination;
@@ -28,8 +29,6 @@ use crate::core::request::{self as rules, Refusal};
 const MAX_ATTEMPTS: usize = 4;
 /// Maximum size of a body that the ingress keeps, so that it can send an idempotent request again.
 const MAX_KEPT_BODY_BYTES: u64 = 64 * 1024;
-/// Maximum time to wait for a short body that exceeds its route's limit, before rejecting the request.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The last instance that is left gets this many times the usual time to accept a connection.
 const LAST_CONNECT_FACTOR: u32 = 5;
 
@@ -100,7 +99,7 @@ impl<'a> Forwarding<'a> {
         &mut self.head.headers
     }
 
-    pub(super) async fn run(mut self, body: Incoming) -> Result<Response<ResponseBody>, Refusal> {
+    pub(super) async fn run(mut self, body: ClientBody) -> Result<Response<ResponseBody>, Refusal> {
         let body = self.prepare(body).await?;
         self.send(body).await
     }
@@ -147,18 +146,12 @@ impl<'a> Forwarding<'a> {
     }
 
     /// Reads the short body of an idempotent request. All others are streamed.
-    async fn prepare(&mut self, body: Incoming) -> Result<RequestBody, Refusal> {
+    async fn prepare(&mut self, body: ClientBody) -> Result<RequestBody, Refusal> {
         if body.is_end_stream() {
             return Ok(RequestBody::Whole(bytes::Bytes::new()));
         }
         let (length, limit) = (body.size_hint().exact(), self.max_body_bytes);
         if length.zip(limit).is_some_and(|(length, limit)| length > limit) {
-            // Some clients lose the response if their request is reset while they are still sending it.
-            let is_short = length.is_some_and(|length| length <= MAX_KEPT_BODY_BYTES);
-            if is_short && !self.head.headers.contains_key(header::EXPECT) {
-                // The response is the same whether or not the body arrives.
-                let _ = timeout(DISCARD_TIMEOUT, Box::pin(body.collect())).await;
-            }
             return Err(Refusal::TooLarge);
         }
         if !self.head.method.is_idempotent() || length.is_none_or(|length| length > MAX_KEPT_BODY_BYTES) {

@@ -3,6 +3,7 @@
 mod access_log;
 mod body;
 mod client;
+mod client_body;
 mod encoder;
 mod forward;
 mod forward_auth;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::access_log::RequestLine;
 use super::body::ResponseBody;
 use super::client::Client;
+use super::client_body::ClientBody;
 use super::forward::Forwarding;
 use super::instance::Instance;
 use super::lock;
@@ -59,6 +60,7 @@ enum Decision {
 
 pub(super) async fn answer(client: Arc<Client>, request: Request<Incoming>) -> Response<ResponseBody> {
     let (mut head, body) = request.into_parts();
+    let body = ClientBody::new(body, &head.headers);
     let mut exchange = Exchange::begin(client, &head);
     let (version, upgrade) = (head.version, head.extensions.remove::<OnUpgrade>());
     let outcome = match decide(&mut exchange, &head) {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Response;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use mesita_definitions::route_rules::Encoding;
 
 use super::body::ResponseBody;
+use super::client_body::ClientBody;
 use super::encoder::Encoder;
 use super::forward::Forwarding;
 use super::forward_auth::{self, AuthDecision};
@@ -37,7 +38,7 @@ pub(super) struct RuledRequest<'a> {
 }
 
 impl RuledRequest<'_> {
-    pub(super) async fn answer(mut self, head: Parts, body: Incoming) -> Response<ResponseBody> {
+    pub(super) async fn answer(mut self, head: Parts, body: ClientBody) -> Response<ResponseBody> {
         let state = Arc::clone(&self.state);
         let encoding = compression::negotiate(&state.rules.encodings, &head.method, &head.headers);
         let outcome = self.respond(head, body).await;
@@ -49,7 +50,7 @@ impl RuledRequest<'_> {
         response
     }
 
-    async fn respond(&mut self, head: Parts, body: Incoming) -> Result<Response<ResponseBody>, Refusal> {
+    async fn respond(&mut self, head: Parts, body: ClientBody) -> Result<Response<ResponseBody>, Refusal> {
         let state = Arc::clone(&self.state);
         let rules = &state.rules;
         if let Some(rejection) = self.check_client(&head).await? {

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesita_api::ingress::Route;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
 
 use super::support::{
     HOST, TestIngress, assert_status, echo, read_to_end, read_until, route, routes_of_web, ruled_state, state,
@@ -156,4 +157,24 @@ async fn a_flood_of_wrong_passwords_does_not_lock_out_other_clients() {
     // The first answer takes a whole hash, so the other requests are in the queue by then.
     read_until(&mut flood[0], "\r\n\r\n").await;
     assert_status(&proxy.send("GET /", &(from("192.0.2.1") + &login("ana:secret")), "").await, 200);
+}
+
+#[tokio::test]
+async fn a_client_that_is_rejected_during_its_upload_can_finish_it_and_keep_the_connection() {
+    let rules =
+        [("/office", json!({ "ip_allow_list": ["192.0.2.1"] })), ("/small", json!({ "max_body_bytes": 4 }))];
+    let proxy = TestIngress::with_rules(echo().await, &rules, |_, _| {}).await;
+    let head = |path: &str, more: &str| {
+        format!("POST {path} HTTP/1.1\r\nHost: shop.example\r\nContent-Length: 200000\r\n{more}\r\n")
+    };
+    let mut client = proxy.begin("").await;
+    for (path, status) in [("/office", 403), ("/small", 413), ("/missing", 404)] {
+        client.write_all(head(path, "").as_bytes()).await.unwrap();
+        assert_status(&read_until(&mut client, "\r\n\r\n").await, status);
+        read_until(&mut client, "\n").await;
+        client.write_all(&vec![0; 200_000]).await.unwrap();
+    }
+    // This client must not be invited to send its body.
+    client.write_all(head("/office", "Expect: 100-continue\r\n").as_bytes()).await.unwrap();
+    assert_status(&read_until(&mut client, "\r\n\r\n").await, 403);
 }
