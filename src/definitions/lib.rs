@@ -1,6 +1,7 @@
 //! App, pod and group definitions: their canonical form, their validation rules, and their parsed form ([`AppSpec`]).
 
 mod apps;
+pub mod auth_routes;
 mod behavior;
 mod canonical;
 mod check;

@@ -28,7 +28,7 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         let place = draft.entry("x-mesita.ingress", &rule.position);
         // A redirect sends no requests to the service.
         let any_port = rule.rules.redirect_to.as_ref().map(|_| DEFAULT_PORT);
-        let Some(port) = rule.port.or_else(|| only_port(service)).or(any_port) else {
+        let Some(port) = routed_port(service, rule).or(any_port) else {
             let found = "a rule without `port`";
             let expected = "`port`, because the service has more than one port";
             draft.refuse(place, ProblemKind::invalid(found, expected));
@@ -115,6 +115,12 @@ fn for_label(draft: &mut Draft<'_>, route: &IngressRule) -> Result<RouteRules, P
         auth.address = url.to_string();
     }
     Ok(rules)
+}
+
+/// The container port that receives a route's requests. `None` if the route does not choose among several.
+#[must_use]
+pub fn routed_port(service: &Service, route: &IngressRule) -> Option<u16> {
+    route.port.or_else(|| only_port(service))
 }
 
 /// The TCP port in `ports` and `expose`. None if there are several.

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use mesita_api::ingress::labels::BackendPort;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ServiceAction;
-use mesita_definitions::AppSpec;
 use mesita_definitions::routes::{
     REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, bypass_warnings,
     is_http_proxy, route_rank,
 };
+use mesita_definitions::{AppSpec, auth_routes};
 use mesita_state::Operation;
 
 use super::containers::{described, name_of, project_of, service_id};
@@ -51,14 +51,33 @@ impl ReleaseDraft<'_> {
         }
         let proxy = self.apps.iter().map(|(_, app)| app).find(|app| is_http_proxy(app)).cloned();
         let mut apps_by_route = AppsByRoute::new();
+        let mut all = Vec::new();
         for (_, app) in self.apps.iter() {
-            for route in routes_of(app) {
-                apps_by_route.entry(route).or_default().push(Arc::clone(app));
+            let requested = RequestedRoutes::of(app);
+            for (_, (host, path)) in requested.routes() {
+                apps_by_route.entry((host.to_owned(), path.to_owned())).or_default().push(Arc::clone(app));
             }
+            all.push(requested);
         }
         for app in &services {
             self.check_route_labels(app, proxy.as_deref())?;
             self.assign_routes_of(app, &apps_by_route, proxy.is_some())?;
+            self.check_auth_routes(app, &all)?;
+        }
+        Ok(())
+    }
+
+    /// Rejects or warns of a route that could only respond with 503, because its auth service cannot be reached.
+    fn check_auth_routes(&mut self, app: &AppSpec, all: &[RequestedRoutes]) -> Result<(), MarathonError> {
+        // A laptop or a test may run a project without the auth service of another one.
+        let is_required =
+            self.view.nodes().have_names() && !app.definition.labels.contains_key(ROUTES_OPTIONAL);
+        for problem in auth_routes::problems(&RequestedRoutes::of(app), all) {
+            let problem = format!("{} cannot serve its protected routes: {problem}", name_of(app));
+            if is_required && self.is_redefined(app) {
+                return Err(MarathonError::BadRequest(problem));
+            }
+            self.warnings.push(problem);
         }
         Ok(())
     }

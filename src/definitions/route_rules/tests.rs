@@ -144,3 +144,32 @@ fn a_protected_path_is_reported_if_another_host_serves_it_without_rules() {
         assert_eq!(warnings(changes.clone()), [""; 0], "{changes}");
     }
 }
+
+#[test]
+fn an_auth_address_must_lead_to_a_plain_route() {
+    let routes = |host: &str, path: &str, rules: Value| {
+        let labels =
+            json!({ "HAPROXY_0_VHOST": host, "HAPROXY_0_PATH": path, "HAPROXY_0_RULES": rules.to_string() });
+        RequestedRoutes::of(&app(&labels, &json!({ "containerPort": 80 })))
+    };
+    let problems = |address: &str| {
+        let own = routes("shop.example", "/", json!({ "forward_auth": { "address": address } }));
+        let all = [
+            own.clone(),
+            routes("*.sso.example", "/", json!({})),
+            routes("eu.sso.example", "/v1", json!({ "strip_prefix": true })),
+            routes("shop.example", "/oauth2", json!({})),
+        ];
+        Vec::from_iter(crate::auth_routes::problems(&own, &all)).concat()
+    };
+    for (address, expected) in [
+        ("https://login.example/check", "is not a route of this cluster"),
+        ("https://shop.example/oauth2x", "leads to a protected route"),
+        ("https://eu.sso.example/v1/check", "redirect_to or strip_prefix"),
+    ] {
+        assert!(problems(address).contains(expected), "{address}: {}", problems(address));
+    }
+    for address in ["http://auth:4180/", "https://shop.example/oauth2?a=/b", "https://eu.sso.example"] {
+        assert_eq!(problems(address), "", "{address}");
+    }
+}

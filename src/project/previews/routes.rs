@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_client::{ClientError, Result};
+use mesita_compose::apps::routed_port;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{IngressRule, PreviewSettings};
-use mesita_definitions::route_rules::Url;
+use mesita_definitions::auth_routes::{match_rank, routed_address};
+use mesita_definitions::route_rules::{RouteRules, Url};
 
 /// Keeps search engines from listing a preview.
 const ROBOTS_HEADER: (&str, &str) = ("X-Robots-Tag", "noindex");
@@ -26,12 +28,15 @@ pub(super) fn move_to_domain(
         ));
     };
     let new_hosts = new_hosts(&originals, name, domain);
+    let (original, settings) = (project.clone(), &mut settings.clone());
+    address_auth_by_name(&mut settings.protection, &original);
     let auth_url = settings.protection.forward_auth.as_ref().and_then(|auth| Url::parse(&auth.address));
     for (service, definition) in &mut project.services {
         // The login page cannot be behind itself.
         let is_auth_service =
             auth_url.as_ref().and_then(Url::service).is_some_and(|one| one.eq_ignore_ascii_case(service));
         for route in definition.ingress.iter_mut().filter(|route| !route.hosts.is_empty()) {
+            address_auth_by_name(&mut route.rules, &original);
             protect(route, settings, is_auth_service);
             if !settings.is_public && !is_auth_service && !route.rules.restricts_access() {
                 return Err(ClientError::usage(format!("{service} would be open to everyone in a preview"))
@@ -42,6 +47,27 @@ pub(super) fn move_to_domain(
     }
     let hosts = originals.iter().filter_map(|host| new_hosts.get(host));
     Ok(hosts.cloned().collect())
+}
+
+/// Replaces an auth address that is one of the project's own routes with the name of that route's service. In a preview,
+/// the route is protected, so auth requests could not use it.
+fn address_auth_by_name(rules: &mut RouteRules, project: &Project) {
+    let Some(url) = routed_address(rules) else { return };
+    let mut matches = Vec::new();
+    for (name, service) in &project.services {
+        let name = service.replica.as_ref().map_or(name, |replica| &replica.service);
+        for route in &service.ingress {
+            let paths = route.paths.iter().map(|path| path.trim_end_matches('/'));
+            let paths = Vec::from_iter(paths.chain(route.paths.is_empty().then_some("")));
+            let all =
+                route.hosts.iter().flat_map(|host| paths.iter().map(move |path| (host.as_str(), *path)));
+            let rank = all.filter_map(|one| match_rank(one, &url)).max();
+            matches.extend(rank.zip(routed_port(service, route)).map(|(rank, port)| (rank, name, port)));
+        }
+    }
+    if let (Some((_, name, port)), Some(auth)) = (matches.into_iter().max(), &mut rules.forward_auth) {
+        auth.address = format!("http://{name}:{port}{}", url.target);
+    }
 }
 
 /// The hosts of a project. The main one is first: it serves pages at `/`, is not named like an API, and is the
@@ -107,7 +133,7 @@ fn protect(route: &mut IngressRule, settings: &PreviewSettings, is_auth_service:
     }
 }
 
-/// Also renames the hosts in URLs, so that a redirect does not lead from the preview to production.
+/// Also renames the target of a redirect, so that it does not lead from the preview to production.
 fn rename_hosts(route: &mut IngressRule, new_hosts: &BTreeMap<String, String>) {
     let rename = |host: &mut String| {
         if let Some(new) = new_hosts.get(host) {
@@ -115,12 +141,10 @@ fn rename_hosts(route: &mut IngressRule, new_hosts: &BTreeMap<String, String>) {
         }
     };
     route.hosts.iter_mut().for_each(rename);
-    let redirect = route.rules.redirect_to.as_mut().map(|redirect| &mut redirect.url);
-    let auth = route.rules.forward_auth.as_mut().map(|auth| &mut auth.address);
-    for text in redirect.into_iter().chain(auth) {
-        if let Some(mut url) = Url::parse(text) {
-            url.host.iter_mut().for_each(rename);
-            *text = url.to_string();
-        }
+    if let Some(redirect) = &mut route.rules.redirect_to
+        && let Some(mut url) = Url::parse(&redirect.url)
+    {
+        url.host.iter_mut().for_each(rename);
+        redirect.url = url.to_string();
     }
 }

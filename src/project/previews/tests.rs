@@ -150,3 +150,24 @@ fn each_branch_gets_a_valid_name_of_its_own() {
     }
     assert!(preview_name(" ").is_err());
 }
+
+#[test]
+fn an_auth_service_of_the_project_is_addressed_by_name_because_its_route_is_protected() {
+    let apps = |address: &str| {
+        apps_of(
+            &read(&format!(
+                "
+name: shop
+x-mesita: {{preview: {{domain: preview.example, ip_allow_list: 192.0.2.0/24}}}}
+services:
+  web: {{image: a, x-mesita: {{ingress: {{host: shop.example, forward_auth: '{address}'}}}}}}
+  auth: {{image: a, expose: [4180], x-mesita: {{ingress: {{host: shop.example, path: /oauth2}}}}}}"
+            ))
+            .unwrap(),
+        )
+    };
+    let own = apps("https://shop.example/oauth2/auth");
+    assert!(own.contains("http://auth:4180/oauth2/auth"), "{own}");
+    let shared = apps("https://sso.example/check");
+    assert!(shared.contains("https://sso.example/check"), "{shared}");
+}

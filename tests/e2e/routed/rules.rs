@@ -183,3 +183,18 @@ fn a_browser_logs_in_and_follows_a_redirect() {
     );
     visit(format!("http://sso.{domain}/login/cgi-bin/enter"), "user=ana");
 }
+
+#[test]
+fn a_deploy_is_rejected_until_its_auth_address_is_a_route() {
+    let Some(site) = Site::with_masters(1) else { return };
+    let protected = json!({ "host": "shop.example", "forward_auth": "https://sso.example/" });
+    let server =
+        |route| site.web_server("echo hello >/www/index.html", json!({ "x-mesita": { "ingress": route } }));
+    site.project.save(&json!({ "services": { "web": server(&protected) } }));
+    let refusal = site.try_run(0, None, "deploy").expect_err("no auth service");
+    assert!(refusal.contains("https://sso.example/ is not a route of this cluster"), "{refusal}");
+    site.project
+        .save(&json!({ "services": { "web": server(&protected), "auth": server(&json!("sso.example")) } }));
+    site.run("deploy");
+    site.wait_for_status("", "http://shop.example/", 200);
+}
