@@ -31,6 +31,7 @@ mod entry;
 mod error;
 mod fan_out;
 pub mod files;
+pub mod later_backups;
 pub mod link;
 mod meter;
 mod place;

@@ -32,7 +32,14 @@ fn deploy(node: &Node, folder: &Path, store: &Seaweed) {
 
 /// Deploys an app on the nodes with the attribute `disk:ssd`, which logs its data and its secret at each start.
 fn deploy_app(node: &Node, folder: &Path, id: &str, s3_endpoint: &str) {
-    let policy = json!({ "volume": "data", "to": "s3://backups", "s3Endpoint": s3_endpoint, "schedule": "0 0 29 2 *", "before": "true" });
+    deploy_with_format(node, folder, id, s3_endpoint, "archive");
+}
+
+fn deploy_with_format(node: &Node, folder: &Path, id: &str, s3_endpoint: &str, format: &str) {
+    let policy = json!({
+        "volume": "data", "to": "s3://backups", "s3Endpoint": s3_endpoint, "schedule": "0 0 29 2 *", "before": "true",
+        "format": format,
+    });
     let volume = json!({ "containerPath": "data", "persistent": { "size": 64 }, "mode": "RW" });
     let app = json!({
         "id": id, "cmd": "echo $(cat data/rows) $PASSWORD >>$OUT/starts; exec sleep 1000", "cpus": 0.1, "mem": 32,
@@ -51,6 +58,13 @@ fn join_with_ssd(first: &Node, data: &Path) -> Node {
 
 /// Restores the cluster into the directory `new`. Returns that, and the file with the join token.
 fn restore(folder: &Path, store: &Seaweed) -> (PathBuf, String) {
+    let ((new, answer), file) = (restore_as_json(folder, store), folder.join("token"));
+    assert_eq!(answer["later_restores"], json!([]));
+    fs::write(&file, answer["join_token"].as_str().expect("a token")).expect("written");
+    (new, file.display().to_string())
+}
+
+fn restore_as_json(folder: &Path, store: &Seaweed) -> (PathBuf, Value) {
     let line = format!(
         "cluster restore s3://backups --s3-endpoint {} --key-file recovery.key --data-dir new --yes --json",
         store.endpoint
@@ -65,12 +79,11 @@ fn restore(folder: &Path, store: &Seaweed) -> (PathBuf, String) {
         let refused = attempt(login);
         assert!(!refused.status.success() && format!("{refused:?}").contains(words), "{refused:?}");
     }
-    let (output, file) = (attempt(LOGIN), folder.join("token"));
-    let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    fs::write(&file, answer["join_token"].as_str().unwrap_or_else(|| panic!("{output:?}"))).expect("written");
+    let output = attempt(LOGIN);
+    assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("downloading the cluster state"), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("to test disaster recovery"), "{output:?}");
-    (folder.join("new"), file.display().to_string())
+    (folder.join("new"), serde_json::from_slice(&output.stdout).expect("JSON"))
 }
 
 #[test]
@@ -157,4 +170,40 @@ fn a_bucket_that_stalls_does_not_keep_the_cluster_out_of_another_one() {
     let listed = crate::masters::get(&first.master(), mesita::api::transfers::BACKUPS_PATH).1.to_string();
     assert!(listed.contains("listing the bucket"), "the stalled upload shows no progress: {listed}");
     assert!(stalled.accept().is_err(), "the stalled bucket got a second attempt");
+}
+
+#[test]
+fn a_restore_finds_the_volume_backups_that_are_newer_than_its_cluster_backup() {
+    for format in ["archive", "restic"] {
+        let Some(store) = Seaweed::start() else { return };
+        let (folder, data, first) = found();
+        let (folder, agent) = (folder.path(), join_with_ssd(&first, &data[1]));
+        set_secret(&first, "backup/s3", LOGIN);
+        create_secrets(&first, folder);
+        deploy_with_format(&first, folder, "/db", &store.endpoint, format);
+        wait_for("the schedule", || run(&first, "volume backups").contains("is backed up").then_some(()));
+        let volume = run(&first, "volume ls --quiet");
+        let rows = agent.data.join("agent-0/work/volumes/roles/marathon").join(&volume).join("rows");
+        let states =
+            || Vec::from_iter(store.keys_in("cluster").into_iter().flat_map(|id| store.keys_in(&id)));
+        let back_up = |text: &str| {
+            fs::write(&rows, text).expect("written");
+            run(&first, &format!("volume backup {volume}"));
+        };
+        back_up("Ada");
+        let earlier = states();
+        back_up("Ada Grace");
+        drop((first, agent));
+        states().iter().filter(|key| !earlier.contains(key)).for_each(|key| store.remove(key));
+
+        let (new, answer) = restore_as_json(folder, &store);
+        let command = answer["later_restores"][0].as_str().unwrap_or_else(|| panic!("{format}: {answer}"));
+        let first = Node::start(&new, &["--agent-attributes", "disk:ssd"]);
+        let line = format!("{} --yes", command.trim_start_matches("mesita "));
+        wait_for("a node", || cli(&first, &["volume", "restore", "--lost", "--dry-run"]).0.then_some(()));
+        run(&first, &line);
+        let has_newest =
+            || fs::read_to_string(folder.join("starts")).ok()?.ends_with("Ada Grace sesame\n").then_some(());
+        wait_for("a start with the newest data", has_newest);
+    }
 }

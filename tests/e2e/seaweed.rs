@@ -88,6 +88,11 @@ impl Seaweed {
         assert_eq!(answer.expect("an answer").status_code, 201, "{key}");
     }
 
+    pub(crate) fn remove(&self, key: &str) {
+        let answer = minreq::delete(format!("{}/buckets/backups/{key}", self.filer)).send();
+        assert_eq!(answer.expect("an answer").status_code, 204, "{key}");
+    }
+
     fn entries(&self, directory: &str) -> Vec<Value> {
         let request = minreq::get(
             format!("{}/buckets/backups/{directory}", self.filer).trim_end_matches('/').to_owned() + "/",

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesita_api::archives::ArchiveId;
-use mesita_api::transfers::{BackupStore, Bucket, Progress};
+use mesita_api::transfers::{BackupFile, BackupStore, Bucket, Progress};
 use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
@@ -15,6 +15,7 @@ use mesita_registry::core::{Change, Command, Standing, State, TokenEntry};
 use mesita_state::{OperationRecord, OperationsUpdate, SealedSecret, SecretChange};
 use mesita_transport::{Authority, Token, secret_digest};
 use mesita_volumes::cluster_archive::{ClusterFolder, ClusterState};
+use mesita_volumes::later_backups;
 
 use super::ARCHIVES;
 use super::recovery::{RecoveryError, at, failed, restore_with};
@@ -57,6 +58,35 @@ impl StoredCluster {
     #[must_use]
     pub fn snapshot(&self) -> &Snapshot {
         &self.snapshot
+    }
+
+    /// Looks in the bucket for volume backups that were made after this cluster backup, and that it therefore does not
+    /// list. Returns the name of each such volume with its newest backup, or with the reason why the search failed.
+    #[must_use]
+    pub fn later_backups(&self) -> Vec<(String, Result<BackupFile, RecoveryError>)> {
+        let mut found = Vec::new();
+        for (key, text) in self.snapshot.backup.state.service().operations().records() {
+            let Some((name, record)) = key.strip_prefix(KEY_PREFIX).zip(VolumeRecord::parse(text)) else {
+                continue;
+            };
+            let mut files = record.backups.into_iter().rev().map(|backup| backup.file);
+            let Some(known) = files.find_map(|file| self.relocated(&file)) else { continue };
+            let later = later_backups::find(&known, &self.folder.login, &self.folder.keys);
+            found.extend(later.map_err(failed).transpose().map(|later| (name.to_owned(), later)));
+        }
+        found
+    }
+
+    /// The address of a backup in the bucket where the state was found, which may be a copy. `None` if the backup is at
+    /// another destination.
+    fn relocated(&self, file: &BackupFile) -> Option<BackupFile> {
+        let (old, new) = (&self.stored.index.bucket, &self.folder.bucket);
+        let BackupStore::S3(own) = &file.store else { return None };
+        let prefix = if own.prefix == old.prefix { &new.prefix } else { &own.prefix };
+        let store =
+            BackupStore::S3(Bucket { prefix: prefix.clone(), secret: own.secret.clone(), ..new.clone() });
+        let is_in_bucket = (&own.endpoint, &own.bucket) == (&old.endpoint, &old.bucket);
+        is_in_bucket.then(|| BackupFile { store, name: file.name.clone() })
     }
 
     /// Returns the progress of a [`Self::restore`] that is running on another thread. The total is zero unless images
@@ -142,17 +172,13 @@ impl StoredCluster {
 
     /// Lets the cluster look for its backups where the state was found, which may be a copy of the bucket.
     fn new_address(&self, state: &State) -> Change {
-        let (old, new, operations) =
-            (&self.stored.index.bucket, &self.folder.bucket, state.service().operations());
+        let operations = state.service().operations();
         let records = operations.records().iter().filter(|(key, _)| key.starts_with(KEY_PREFIX)).filter_map(
             |(key, text)| {
                 let mut record = VolumeRecord::parse(text)?;
                 for backup in &mut record.backups {
-                    if let BackupStore::S3(own) = &mut backup.file.store
-                        && (&own.endpoint, &own.bucket) == (&old.endpoint, &old.bucket)
-                    {
-                        let prefix = if own.prefix == old.prefix { &new.prefix } else { &own.prefix };
-                        *own = Bucket { prefix: prefix.clone(), secret: own.secret.clone(), ..new.clone() };
+                    if let Some(file) = self.relocated(&backup.file) {
+                        backup.file = file;
                     }
                 }
                 Some(OperationRecord { key: key.clone(), value: Some(record.to_stored().to_string()) })

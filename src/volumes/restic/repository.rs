@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mesita_api::transfers::Bucket;
 use mesita_api::volume_orders::TransferError;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{FileType, Id};
@@ -15,6 +16,7 @@ use super::files::Files;
 use super::keys::{CONFIG_FILE, RepositoryKeys, Unlocked};
 use super::lock::{Lock, LockKind, Locks};
 use super::storage::{Directory, Storage};
+use crate::s3::BucketDirectory;
 use crate::{ProgressMeter, Result};
 
 /// How a node reaches a repository.
@@ -47,6 +49,31 @@ impl Destination {
         let storage: Arc<dyn Storage> = Arc::new(Directory(repository.to_owned()));
         let name = repository.display().to_string();
         Self { name, lock_storage: Arc::clone(&storage), storage, local: local.to_owned(), keys }
+    }
+
+    /// A repository in a bucket, for reading.
+    pub(crate) fn in_bucket(
+        bucket: &Bucket,
+        name: &str,
+        login: &str,
+        local: &Path,
+        keys: RepositoryKeys,
+    ) -> Result<Self> {
+        let storage: Arc<dyn Storage> =
+            Arc::new(BucketDirectory::new(bucket, name, login, &ProgressMeter::default())?);
+        Ok(Self {
+            name: name.to_owned(),
+            lock_storage: Arc::clone(&storage),
+            storage,
+            local: local.to_owned(),
+            keys,
+        })
+    }
+
+    /// The tags of all snapshots.
+    pub(crate) fn tags(&self, meter: &ProgressMeter) -> Result<Vec<String>> {
+        let snapshots = self.open_for_reading(&self.local.join("cache"), meter)?.snapshots()?;
+        Ok(snapshots.iter().flat_map(|snapshot| snapshot.tags.iter().cloned()).collect())
     }
 
     pub(super) fn unlock(&self) -> Result<Unlocked> {

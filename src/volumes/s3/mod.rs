@@ -113,6 +113,16 @@ impl BucketObject {
             .collect())
     }
 
+    /// The names of the objects in the same directory as this one.
+    ///
+    /// # Errors
+    /// The object storage rejects the request or does not respond.
+    pub fn list_siblings(&self) -> Result<Vec<String>> {
+        let directory = key_of(&format!("{}/..", self.key))?;
+        let objects = self.wait(self.store.list_with_delimiter(Some(&directory)))?.objects;
+        Ok(objects.iter().filter_map(|one| one.location.filename()).map(str::to_owned).collect())
+    }
+
     /// Removes the object, and unfinished uploads of it. For S3, a missing one is no error.
     ///
     /// # Errors

@@ -122,8 +122,11 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
     let mut lines = vec![taken(&snapshot)];
     let mut json = described(&snapshot);
     json["restored"] = json!(!arguments.confirmation.dry_run);
-    if stored.is_some() {
+    let mut later_restores = Vec::new();
+    if let Some(stored) = &stored {
         printer.warning(DRILL_WARNING);
+        later_restores = find_later_restores(stored, arguments, printer);
+        json["later_restores"] = json!(later_restores);
         lines.push(
             "retention no longer applies to existing backups; remove them manually with \
              `mesita volume backups --rm NUMBER`"
@@ -156,7 +159,7 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
         let token = restored.map_err(ClientError::of)?;
         json["join_token"] = json!(token);
         let mut report = report(&contents, json, lines);
-        report.lines.extend(next_steps(root, &token));
+        report.lines.extend(next_steps(root, &token, &later_restores));
         return Ok(report);
     }
     restore_into(&snapshot, root).map_err(ClientError::of)?;
@@ -180,17 +183,44 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
     Ok(report(&contents, json, lines))
 }
 
+/// Warns of the volume backups that are newer than the cluster backup, and returns the commands that restore them.
+fn find_later_restores(stored: &StoredCluster, arguments: &RestoreArgs, printer: Printer) -> Vec<String> {
+    let mut options = String::new();
+    if let Some(endpoint) = &arguments.s3_endpoint {
+        options.push_str(&format!(" --s3-endpoint {endpoint}"));
+    }
+    if arguments.s3_region != DEFAULT_S3_REGION {
+        options.push_str(&format!(" --s3-region {}", arguments.s3_region));
+    }
+    let mut commands = Vec::new();
+    for (volume, later) in stored.later_backups() {
+        match later {
+            Ok(file) => {
+                printer.warning(&format!(
+                    "{file} is newer than this cluster backup, so `mesita volume restore --lost` would restore \
+                     older data of {volume}"
+                ));
+                commands.push(format!("mesita volume restore {volume} --from {file}{options}"));
+            }
+            Err(error) => printer.warning(&format!("cannot check for newer backups of {volume}: {error}")),
+        }
+    }
+    commands
+}
+
 /// The steps that follow a restore from a bucket.
-fn next_steps(root: &Path, token: &str) -> [String; 4] {
-    [
+fn next_steps(root: &Path, token: &str, later_restores: &[String]) -> Vec<String> {
+    let mut steps = vec![
         "restored; services with named volumes will not start until you complete these steps:".to_owned(),
         format!("  here:           mesita node install --data-dir {} --peer-addr IP:5052", root.display()),
         format!(
             "  other hosts:    MESITA_JOIN_TOKEN={token} mesita node install --join IP:5052 \
                  --peer-addr OWN_IP:5052"
         ),
-        "  then here:      mesita volume restore --lost".to_owned(),
-    ]
+    ];
+    let restores = later_restores.iter().map(String::as_str).chain(["mesita volume restore --lost"]);
+    steps.extend(restores.map(|command| format!("  then here:      {command}")));
+    steps
 }
 
 /// Reads the state in a bucket. `None` if the arguments name a file.
