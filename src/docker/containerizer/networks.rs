@@ -129,7 +129,7 @@ impl Networks {
             }
             let name = if is_taken { key.other_name() } else { key.name.clone() };
             let has_probed = probes_left > 0;
-            let created = self.create(client, request(&name), probes_left).await;
+            let created = self.create(client, request(&name), settings, probes_left).await;
             probes_left = probes_left.saturating_sub(1);
             let Err(problem) = created else {
                 if is_taken {
@@ -179,7 +179,10 @@ impl Networks {
         };
         let Some(old) = existing.iter().find(is_earlier).or(left) else { return Ok(None) };
         let name = old.name.clone().unwrap_or_default();
-        match self.replace(client, lock, old.clone(), self.request(key, &name, settings, project)).await {
+        match self
+            .replace(client, lock, old.clone(), self.request(key, &name, settings, project), settings)
+            .await
+        {
             Ok(()) => Ok(Some(name)),
             Err(problem) => Err(describe(client, &key.name, settings, problem).await),
         }
@@ -199,11 +202,28 @@ impl Networks {
         hidden.map_or(Ok(()), |node| Err(NetworkError::HidesNode { node }))
     }
 
+    /// Chooses the subnet of a bridge if Docker would otherwise choose it, because Docker's choice could contain a node.
+    async fn avoid_nodes(
+        &self,
+        client: &bollard::Docker,
+        request: &mut NetworkCreateRequest,
+        settings: &NetworkSettings,
+    ) -> Result<(), NetworkError> {
+        let nodes = Vec::from_iter(self.node_addresses().into_iter().filter(|node| !node.is_loopback()));
+        let is_bridge = request.driver.as_deref() == Some("bridge");
+        if request.ipam.is_none() && is_bridge && !settings.has_own_ipam() && !nodes.is_empty() {
+            let labels = labels::of_owner(&self.owner, self.run_id.as_deref());
+            request.ipam = subnets::free_subnet(client, labels, nodes).await?;
+        }
+        Ok(())
+    }
+
     /// Creates a network. While probes are left, it gets a free subnet as if the user had chosen that.
     async fn create(
         &self,
         client: &bollard::Docker,
         mut request: NetworkCreateRequest,
+        settings: &NetworkSettings,
         probes_left: u32,
     ) -> Result<(), NetworkError> {
         if probes_left > 0 {
@@ -224,6 +244,7 @@ impl Networks {
             let label = request.ipam.is_some().then(|| (labels::FREE_SUBNET.to_owned(), "true".to_owned()));
             request.labels.get_or_insert_default().extend(label);
         }
+        self.avoid_nodes(client, &mut request, settings).await?;
         let name = request.name.clone();
         let id = client.create_network(request).await.map_err(EngineError::from)?.id;
         // Docker before version 25 gives a name twice, and then finds neither network by it. Docker Compose may just
@@ -247,8 +268,10 @@ impl Networks {
         client: &bollard::Docker,
         lock: &NetworkLock,
         old: Network,
-        new: NetworkCreateRequest,
+        mut new: NetworkCreateRequest,
+        settings: &NetworkSettings,
     ) -> Result<(), NetworkError> {
+        self.avoid_nodes(client, &mut new, settings).await?;
         tracing::info!(network = %new.name, "replacing a network whose settings have changed");
         let earlier = NetworkKey::of(&old);
         let replacement_lock = self.usage.begin_replacement(lock, &new.name).await;

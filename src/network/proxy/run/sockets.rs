@@ -169,6 +169,7 @@ impl Sockets {
             && let Err(error) = blocking(move || host.rejoin(&bridge, subnet)).await
         {
             tracing::warn!(%error, bridge = %network.bridge, "cannot connect the proxy to a network");
+            return false;
         }
         true
     }
