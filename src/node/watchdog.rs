@@ -38,8 +38,9 @@ impl Watchdog {
     pub fn start(node: &Node, executor: Executor, entry: fn()) -> Option<Self> {
         let mut argument = OsString::from(match executor {
             Executor::Fake => return None,
-            Executor::Process => WITHOUT_CONTAINERS,
-            Executor::Docker => WITH_CONTAINERS,
+            Executor::Process if node.machines().is_some() => WITHOUT_CONTAINERS,
+            // The process executor also runs the tasks that have an image.
+            Executor::Process | Executor::Docker => WITH_CONTAINERS,
         });
         argument.push(node.data_dir());
         let output = match node.machines() {
@@ -107,6 +108,9 @@ fn clean_up(
                 let reaped = Box::pin(reaper.reap(&leftovers, false)).await.map_err(io::Error::other)?;
                 if reaped.without_engine.is_some() {
                     return Ok(());
+                }
+                if !reaped.problems.is_empty() {
+                    return Err(io::Error::other(reaped.problems.join("; ")));
                 }
             }
             Box::pin(remove_projects(&data_dir)).await

@@ -141,9 +141,7 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
         },
         None => Vec::new(),
     };
-    // The process executor also runs containers.
-    let has_containers = !arguments.fake && !arguments.virtual_hosts;
-    let executor = if has_containers { Executor::Docker } else { config.executor };
+    let executor = config.executor;
     let mut node = start_node(config, &arguments, printer).await.map_err(as_own_failure)?;
     let watchdog = Watchdog::start(&node, executor, watch_if_asked);
     let volumes = TemporaryVolumes::in_directory(node.data_dir());
