@@ -85,9 +85,9 @@ check migration-kills "$shop" 'STAGES=kills scripts/labs/migration.sh'
 check migration-loss "$shop weed" 'STAGES=loss scripts/labs/migration.sh'
 check failover-faults "$hosts image=patroni:3" 'STAGES=faults scripts/labs/failover.sh'
 check failover-operations "$hosts image=patroni:3" 'STAGES="image drains upgrade backup replace" scripts/labs/failover.sh'
-check upgrade-one-node "$shop image=busybox" 'NODES=1 scripts/labs/upgrade.sh'
+check upgrade-one-node "$shop docker-registry image=busybox" 'NODES=1 scripts/labs/upgrade.sh'
 for previous in "$(cut -c1-8 scripts/PREVIOUS)" cb493cc1 50f317f; do
-    check "upgrade-$previous" "$shop image=busybox" "scripts/labs/upgrade.sh $previous"
+    check "upgrade-$previous" "$shop docker-registry image=busybox" "scripts/labs/upgrade.sh $previous"
     check "upgrade-laptop-$previous" "$hosts image=busybox" "scripts/labs/upgrade-laptop.sh $previous"
 done
 # Each column of the table is a check, and a cell that could not run fails it. The columns of nodes also follow the tutorials for servers.

@@ -3,7 +3,8 @@
 #
 # No container may be replaced or restarted, and no row be missing. No request may fail, except from 50f317f, whose nodes
 # forward connections themselves. From 0.2.0 on, `ledger` adds replicas with a declared backup: its schedule must go on, and the
-# new version must restore a backup of the old one.
+# new version must restore a backup of the old one. From 0.3.0 on, `journal` adds a bind mount, and an image from a registry
+# whose tag moves before the upgrade.
 #
 # On three nodes, both command lines must also work with the old cluster, with a mixed one under a leader of either version, and
 # with the new one. A command that the cluster cannot serve yet must say "upgrade".
@@ -15,7 +16,7 @@
 #   WITHOUT_COMMANDS=1  leaves out the checks of the command lines, which take most of the time
 #   IMAGE_STORE, MESITA_DOCKERD_PATH and KEEP_LOGS are those of scripts/lib/hosts.sh.
 #
-# Needs root, curl, jq, psql, openssl, and Docker with the images busybox, postgres:15 and python:3.11.
+# Needs root, curl, jq, psql, openssl, docker-registry, and Docker with the images busybox, postgres:15 and python:3.11.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/lib/upgrade-common.sh
@@ -28,6 +29,8 @@ esac
 folder=$work/orders
 # The registry of 0.2.0 has this version.
 FIRST_VERSION_WITH_REPLICAS=12
+# That of 0.3.0.
+FIRST_VERSION_WITH_JOURNAL=13
 
 query() { in_namespace client psql -qAtX "postgres://postgres:secret@${address[one]}/postgres" -c "$1"; }
 requests() { cat "$work"/requests-*.log; }
@@ -37,6 +40,8 @@ status() { mesita cluster status --json | jq --exit-status --raw-output "$1"; }
 is_settled() { status '[.masters[] | select(.is_alive and .lag == 0 and .role != "learner")] | length == '"${#hosts[@]}"; }
 is_single() { [ "${#hosts[@]}" -eq 1 ]; }
 has_replicas() { [ "$old_version" -ge "$FIRST_VERSION_WITH_REPLICAS" ]; }
+has_journal() { [ "$old_version" -ge "$FIRST_VERSION_WITH_JOURNAL" ]; }
+in_journal() { folder=$work/journal "$@"; }
 in_ledger() { folder=$work/ledger "$@"; }
 # acknowledged PATTERN: the rows that these logs of clients confirm.
 acknowledged() { find "$work" -maxdepth 1 -name "requests-$1.log" -exec awk '$4 == 201 { print $3 }' {} + | sort; }
@@ -50,7 +55,7 @@ write_projects() {
     has_projects || wait_seconds=9
     # The instances of a service share no published port on a single node of 0.2.0.
     if is_single; then ports='[]'; fi
-    cp -r testdata/compose-stacks/{orders,ledger} "$work"
+    cp -r testdata/compose-stacks/{orders,ledger,journal} "$work"
     # 50f317f ignores these keys. As the changelog says, they would change the services at the first deployment afterwards.
     has_projects || sed -i -E '/constraints:|update_config:|x-mesita:|ingress:/d' "$folder/compose.yaml"
     echo "services: {db: {pull_policy: never}, web: {ports: $ports, environment: {DATABASE_WAIT_SECONDS: $wait_seconds}}}" \
@@ -66,6 +71,28 @@ write_projects() {
 start() {
     ln --force "$work/$1" "$work/$2/mesita"
     program=$work/$2/mesita start_node "${@:2}"
+}
+
+# push_journal_image LABEL: moves the tag in the registry to a new image, which no node has under that tag.
+push_journal_image() {
+    local image=${address[client]}:5000/journal:1 container running
+    container=$(on one docker create --pull never busybox)
+    on one docker commit --change "LABEL version=$1" "$container" journal:next
+    on one docker rm "$container"
+    running=$(on one docker images --quiet "$image")
+    on one docker tag journal:next "$image"
+    on one docker push --quiet "$image"
+    on one docker rmi "$image" journal:next
+    [ -z "$running" ] || on one docker tag "$running" "$image"
+} >>"$work/commands.log"
+
+deploy_journal() {
+    start_registry
+    push_journal_image first
+    mkdir "$work/one/journal"
+    printf '%s\n' "JOURNAL_IMAGE=${address[client]}:5000/journal:1" "JOURNAL_DATA=$work/one/journal" >"$work/journal/.env"
+    in_journal works deploy
+    push_journal_image second
 }
 
 set_up() {
@@ -97,6 +124,10 @@ set_up() {
         in_ledger works deploy
         expected=6
     fi
+    if has_journal; then
+        deploy_journal
+        expected=7
+    fi
     containers >"$work/containers"
     check "$expected containers run: $(<"$work/containers")" [ "$(wc -l <"$work/containers")" -eq "$expected" ]
     [ "$failed_checks" -eq 0 ] || exit 1
@@ -115,6 +146,10 @@ start_clients() {
         if has_replicas; then
             wait_until "the primary on $name" in_namespace client curl --fail --noproxy '*' "http://${address[$name]}:8100/cgi-bin/add?first"
             send_rows GET "http://${address[$name]}:8100/cgi-bin/add?$name" >"$work/requests-ledger-$name.log" &
+        fi
+        if has_journal; then
+            wait_until "the journal on $name" in_namespace client curl --fail --noproxy '*' "http://${address[$name]}:8200/cgi-bin/add?first"
+            send_rows GET "http://${address[$name]}:8200/cgi-bin/add?$name" >"$work/requests-journal-$name.log" &
         fi
         if ! is_single; then
             wait_until "the published port on $name" in_namespace client curl --fail --noproxy '*' "http://${address[$name]}:8000/"
@@ -286,11 +321,12 @@ client=new
 wait_until "the commands of the new version" status ".command_version > $old_version"
 if has_replicas; then await_backup "of the new version"; fi
 check_cluster "new" works
-# On a single node, the changelog allows the next deployment to replace services.
-if ! is_single; then
+# On a single node of 0.2.0, the changelog allows the next deployment to replace services.
+if ! is_single || has_journal; then
     for client in old new; do
         works deploy
         if has_replicas; then in_ledger works deploy; fi
+        if has_journal; then in_journal works deploy; fi
     done
     report "deployed again"
 fi
@@ -298,6 +334,10 @@ fi
 acknowledged 'orders-*' >"$work/acknowledged"
 query 'SELECT id FROM orders' | sort >"$work/stored"
 check_rows db "$work/acknowledged" "$work/stored"
+if has_journal; then
+    acknowledged 'journal-*' >"$work/acknowledged"
+    check_rows journal "$work/acknowledged" <(sort "$work/one/journal/rows")
+fi
 if has_projects; then check "no request fails: $(failures | sed -n 1,10p)" [ -z "$(failures)" ]; fi
 
 if has_replicas; then

@@ -81,7 +81,7 @@ start_engine() {
     *) echo "IMAGE_STORE must be classic or containerd" >&2; exit 1 ;;
     esac
     PATH=$path on "$1" setsid --fork dockerd --config-file "$folder/daemon.json" "${store[@]}" \
-        --data-root "$folder/docker" --exec-root "$folder/exec" --pidfile "$folder/docker.pid" \
+        --data-root "$folder/docker" --exec-root "$folder/exec" --pidfile "$folder/docker.pid" --insecure-registry 10.99.0.0/24 \
         --host "unix://$folder/docker.sock" >"$folder/docker.log" 2>&1 </dev/null
     wait_until "the engine of $1" on "$1" docker version
 }
@@ -120,6 +120,13 @@ start_store() {
         -s3.localSocket "$work/s3.sock" >"$work/store.log" 2>&1 </dev/null
     wait_until "the store" in_namespace client curl --fail --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret \
         --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --request PUT "http://${address[client]}:8333/backups"
+}
+
+# Starts an image registry in the namespace `client`, on port 5000.
+start_registry() {
+    printf '%s\n' 'version: 0.1' "storage: {filesystem: {rootdirectory: $work/registry}}" 'http: {addr: ":5000"}' >"$work/registry.yaml"
+    in_namespace client setsid --fork docker-registry serve "$work/registry.yaml" >"$work/registry.log" 2>&1 </dev/null
+    wait_until "the registry" in_namespace client curl --fail --noproxy '*' "http://${address[client]}:5000/v2/"
 }
 
 stop_store() {
