@@ -207,7 +207,7 @@ impl Replica {
         // The status is lost only if other code in the test process has reaped the child.
         let code = child.wait().map_or(u8::MAX, ended::exit_code).into();
         // The cleanup below takes time, during which the test may stop a replica that has already crashed.
-        self.classify_exit(code, history.now());
+        let is_crash = self.classify_exit(code, history.now());
         let group = child.id().cast_signed();
         let mut left = std::mem::take(&mut *lock(&self.last_descendants));
         left.extend(processes::snapshot().into_iter().filter(|process| process.group == group));
@@ -220,19 +220,24 @@ impl Replica {
         }
         let mut run = lock(&self.run);
         history.record(format!("{} {code}", exit_of(self.name())));
+        if is_crash {
+            *lock(&self.unreported_crash) = Some(code);
+        }
         run.phase = Phase::Exited { code };
         run.is_paused = false;
     }
 
-    fn classify_exit(&self, code: i32, now: Mono) {
+    /// Attributes an exit to a fault, if one explains it. Returns whether it is a crash.
+    fn classify_exit(&self, code: i32, now: Mono) -> bool {
         let mut run = lock(&self.run);
         let has_completed = code == 0 && self.definition.may_complete;
         match run.excuse.filter(|excuse| excuse.explains_exit(code, now)) {
             _ if run.intent != Intent::Run => {}
             None | Some(Excuse::FullDisk { .. }) if has_completed => {}
             Some(_) => run.intent = Intent::Killed,
-            None => *lock(&self.unreported_crash) = Some(code),
+            None => return true,
         }
+        false
     }
 
     /// Returns the exit code of a crash that the test has not been told about, and marks it as reported.
