@@ -120,7 +120,6 @@ pub(super) fn plan(
         // As with Docker Compose, a service has only the limit that its file names.
         pids_limit: if spec.service.is_some() { Some(-1) } else { i64::try_from(MOST_PROCESSES).ok() },
         volume_driver: volume_driver(container)?,
-        log_config: Some(logs::driver()),
         ..HostConfig::default()
     };
     if !privileged {
@@ -137,6 +136,7 @@ pub(super) fn plan(
         plan.guarded.extend(parameter.needed_permission().map(|_| parameter.clone()));
         parameters::apply(parameter, &mut plan);
     }
+    plan.host.log_config = Some(logs::settings::choose(plan.host.log_config.take()));
     // As with `docker run`, the container's input ends when the client that attached to it disconnects.
     let is_attached = plan.body.attach_stdin == Some(true) && plan.body.open_stdin == Some(true);
     plan.body.stdin_once = is_attached.then_some(true);

@@ -209,7 +209,7 @@ impl Shared {
             extra_hosts: service.host.extra_hosts.clone(),
             privileged: Some(hook.privileged),
             security_opt: service.host.security_opt.clone().filter(|_| !hook.privileged),
-            log_config: Some(logs::driver()),
+            log_config: Some(logs::settings::choose(None)),
             ..HostConfig::default()
         };
         // The hook has the capabilities that the node gives a container by default, whatever the service drops.

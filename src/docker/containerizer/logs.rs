@@ -19,6 +19,7 @@ mod checkpoint;
 pub(super) mod earlier_runs;
 pub(super) mod read_ahead;
 mod reading;
+pub(super) mod settings;
 mod spool;
 mod stalls;
 
@@ -30,7 +31,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::container::LogOutput;
-use bollard::models::HostConfigLogConfig;
 use bollard::query_parameters::{AttachContainerOptionsBuilder, LogsOptionsBuilder};
 use futures_util::{Stream as Items, StreamExt};
 use mesita_agent::containerizer::Output;
@@ -49,11 +49,6 @@ use crate::engine::{self, Engine, EngineError};
 /// Bytes of output between two checkpoints. After a restart the agent reads at most this much again, and the output
 /// of [`reading::CHECKPOINT_LAG_SECONDS`].
 const CHECKPOINT_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
-/// Size of each of the two log files that the engine keeps for a container. An agent that is more than one file
-/// behind loses the output that the engine drops.
-const ENGINE_LOG_FILE_MIB: u64 = 512;
-/// Name of the log driver of new containers.
-const DRIVER: &str = "local";
 /// How long the agent waits for more output of an ended container before it gives up.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a container may take to end after its attached connection has closed. After that, the agent looks for
@@ -73,14 +68,6 @@ enum CopyError {
     Engine(#[from] EngineError),
     #[error("cannot store the output in {sandbox}: {error}")]
     Store { sandbox: PathBuf, error: io::Error },
-}
-
-/// The log driver of new containers. Its log keeps the output until the agent has copied it.
-pub(super) fn driver() -> HostConfigLogConfig {
-    let size = format!("{ENGINE_LOG_FILE_MIB}m");
-    let options = [("max-size", size.as_str()), ("max-file", "2"), ("compress", "false")];
-    let config = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    HostConfigLogConfig { typ: Some(DRIVER.to_owned()), config: Some(config) }
 }
 
 /// Where the output of a container goes.

@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bollard::models::{
-    DeviceMapping, DeviceRequest, HostConfig, HostConfigCgroupnsModeEnum, HostConfigLogConfig,
-    Mount as EngineMount, MountImageOptions, MountTmpfsOptions, MountType, MountVolumeOptions,
-    MountVolumeOptionsDriverConfig, ResourcesBlkioWeightDevice, ResourcesUlimits, ThrottleDevice,
+    DeviceMapping, DeviceRequest, HostConfig, HostConfigCgroupnsModeEnum, Mount as EngineMount,
+    MountImageOptions, MountTmpfsOptions, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+    ResourcesBlkioWeightDevice, ResourcesUlimits, ThrottleDevice,
 };
 use mesita_api::docker::{
     Device, DiskLimit, ENGINE_LOG_DRIVERS, Gpus, Mount, MountSource, NetworkEndpoint, Parameter, is_protocol,
@@ -14,7 +14,6 @@ use mesita_api::kept_container::ServiceExtras;
 use mesita_os::cgroup::CPU_PERIOD;
 
 use super::container_plan::ContainerPlan;
-use super::logs;
 
 /// Applies one parameter. A later parameter replaces an earlier one, or adds to it, as with `docker run`.
 pub(super) fn apply(parameter: Parameter, plan: &mut ContainerPlan) {
@@ -49,8 +48,10 @@ pub(super) fn apply(parameter: Parameter, plan: &mut ContainerPlan) {
         Parameter::IpcOf(other) => plan.others.ipc = Some(other),
         Parameter::Label(name, value) => insert(&mut body.labels, name, value),
         Parameter::Link(other, alias) => plan.others.links.push((other, alias)),
-        Parameter::LogDriver(driver) => set_log_driver(driver, host),
-        Parameter::LogOpt(name, value) => set_log_option(name, value, host),
+        Parameter::LogDriver(driver) => host.log_config.get_or_insert_default().typ = Some(driver),
+        Parameter::LogOpt(name, value) => {
+            insert(&mut host.log_config.get_or_insert_default().config, name, value)
+        }
         Parameter::MacAddress(text) => plan.mac_address = Some(text),
         Parameter::Mount(mount) => add(&mut host.mounts, engine_mount(mount)),
         Parameter::Network(endpoint) => plan.join(endpoint.for_engine()),
@@ -184,39 +185,6 @@ pub(super) fn has_own_log_driver(host: &HostConfig) -> bool {
     driver.is_some_and(|driver| !ENGINE_LOG_DRIVERS.contains(&driver))
 }
 
-/// Sends the log to a driver such as `syslog`. The engine then keeps a copy (dual logging), from which the agent reads.
-fn set_log_driver(driver: String, host: &mut HostConfig) {
-    if ENGINE_LOG_DRIVERS.contains(&driver.as_str()) {
-        return;
-    }
-    let given = host.log_config.take().filter(|config| config.typ.as_deref() == Some("json-file"));
-    let mut options = given.and_then(|config| config.config).unwrap_or_default();
-    let limits = logs::driver().config.into_iter().flatten();
-    options.extend(limits.map(|(name, value)| (format!("cache-{name}"), value)));
-    options.insert("cache-disabled".to_owned(), "false".to_owned());
-    host.log_config = Some(HostConfigLogConfig { typ: Some(driver), config: Some(options) });
-}
-
-fn set_log_option(name: String, value: String, host: &mut HostConfig) {
-    if has_own_log_driver(host) {
-        // The agent needs the engine's copy of the log as it is.
-        if !name.starts_with("cache-") {
-            insert(&mut host.log_config.get_or_insert_default().config, name, value);
-        }
-        return;
-    }
-    // Ignore limits of the engine's log: it has its own, and the agent must be able to copy all of it.
-    if matches!(name.as_str(), "max-size" | "max-file" | "compress") {
-        return;
-    }
-    let config = host.log_config.get_or_insert_default();
-    // The other options are for programs that read the engine's `json-file` logs directly.
-    if config.typ.as_deref() != Some("json-file") {
-        *config = HostConfigLogConfig { typ: Some("json-file".to_owned()), config: None };
-    }
-    insert(&mut config.config, name, value);
-}
-
 fn device_mapping(device: Device) -> DeviceMapping {
     DeviceMapping {
         path_on_host: Some(device.host),
@@ -340,19 +308,6 @@ mod tests {
         let host = applied(&[("cpus", "1.5"), ("memory", "1g"), ("cpus", "0"), ("memory", "0")]).host;
         assert_eq!((host.cpu_period, host.cpu_quota, host.memory), (None, None, None));
         assert_eq!(applied(&[("cpu-shares", "0")]).host.cpu_shares, Some(0), "the engine's default");
-    }
-
-    #[test]
-    fn the_engine_keeps_a_copy_of_a_log_that_goes_elsewhere() {
-        let options = [("log-opt", "tag=a"), ("log-driver", "syslog"), ("log-opt", "cache-disabled=true")];
-        let log = applied(&options).host.log_config.expect("a driver");
-        let options = log.config.expect("options");
-        assert_eq!(log.typ.as_deref(), Some("syslog"));
-        assert_eq!(
-            ["tag", "cache-disabled", "cache-max-file"].map(|name| &*options[name]),
-            ["a", "false", "2"]
-        );
-        assert_eq!(applied(&[("log-driver", "none")]).host.log_config, None);
     }
 
     #[test]

@@ -17,8 +17,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::read_ahead::{EngineProcess, LAST_OUTPUT_BYTES};
 use super::reading::PIECE_BYTES;
+use super::settings::{DRIVER, file_bytes};
 use super::stalls::UncertainEnd;
-use super::{Attached, DRIVER, END_TIMEOUT, ENGINE_LOG_FILE_MIB, Entries, RETRY_DELAYS};
+use super::{Attached, END_TIMEOUT, Entries, RETRY_DELAYS};
 use crate::engine::{Engine, EngineError, ReadContainers as _};
 
 /// Interval between two checks whether a full spool has room again.
@@ -64,8 +65,8 @@ enum EngineLogError {
     Unreadable { error: EngineError },
     #[error("Docker's log driver may alter the output")]
     OtherDriver,
-    #[error("Docker's log may drop output beyond {ENGINE_LOG_FILE_MIB} MiB")]
-    MayBeRotated,
+    #[error("Docker's log may drop output beyond {} MiB", .0 >> 20)]
+    MayBeRotated(u64),
     #[error("Docker's log may alter lines longer than {PIECE_BYTES} bytes")]
     LineTooLong,
     #[error("Docker's log is incomplete")]
@@ -154,14 +155,15 @@ impl Spools {
         let unreadable = |error| EngineLogError::Unreadable { error: EngineError::from(error) };
         let client = source.engine.client().await?;
         let found = client.read_container(source.container).await.map_err(unreadable)?;
-        if found.host_config.and_then(|host| host.log_config?.typ).as_deref() != Some(DRIVER) {
+        let settings = found.host_config.and_then(|host| host.log_config).unwrap_or_default();
+        if settings.typ.as_deref() != Some(DRIVER) {
             return Err(EngineLogError::OtherDriver);
         }
         loop {
             let is_last = *source.ended.borrow_and_update();
             let options = LogsOptionsBuilder::new().follow(true).stdout(true).stderr(true).build();
             let mut entries = client.logs(source.container, Some(options));
-            let mut position = LogPosition::default();
+            let mut position = LogPosition::at_start(file_bytes(&settings));
             while let Some(entry) = entries.next().await {
                 self.add_from_log(&entry.map_err(unreadable)?, &mut position)?;
                 source.progress.fetch_add(1, Ordering::Relaxed);
@@ -179,8 +181,8 @@ impl Spools {
         let (stream, bytes): (usize, &[u8]) = (stream_of(entry), entry.as_ref());
         // A log that has lost its beginning still has a whole file.
         position.stored_bytes += bytes.len() as u64 + ENTRY_OVERHEAD_BYTES;
-        if position.stored_bytes >= ENGINE_LOG_FILE_MIB << 20 {
-            return Err(EngineLogError::MayBeRotated);
+        if position.stored_bytes >= position.file_bytes {
+            return Err(EngineLogError::MayBeRotated(position.file_bytes));
         }
         if bytes.len() >= PIECE_BYTES {
             return Err(EngineLogError::LineTooLong);
@@ -202,12 +204,19 @@ impl Spools {
 }
 
 /// How much of a log one reading has seen.
-#[derive(Default)]
 struct LogPosition {
     /// Bytes of each stream.
     offsets: [u64; 2],
     /// Upper bound of the space that the entries need in the engine's files.
     stored_bytes: u64,
+    /// The size at which Docker rotates the log.
+    file_bytes: u64,
+}
+
+impl LogPosition {
+    const fn at_start(file_bytes: u64) -> Self {
+        Self { offsets: [0; 2], stored_bytes: 0, file_bytes }
+    }
 }
 
 fn size_of_entry(entry: &Result<LogOutput, bollard::errors::Error>) -> u64 {
@@ -234,16 +243,17 @@ mod tests {
         let mut spools = Spools::open(&sandbox).expect("spools");
         let line = |bytes: &[u8]| LogOutput::StdOut { message: bytes.to_vec().into() };
         for _reading in 0..2 {
-            let mut position = LogPosition::default();
+            let mut position = LogPosition::at_start(512 << 20);
             spools.add_from_log(&line(b"one\n"), &mut position).expect("exact");
             assert!(spools.check_end_of_log(&position).is_err(), "the spool has more than the log");
             spools.add_from_log(&line(b"two\n"), &mut position).expect("exact");
             assert_eq!(spools.check_end_of_log(&position), Ok(()));
             assert_eq!(read_spool(&sandbox, "stdout", 0, 100).expect("output").data, b"one\ntwo\n");
         }
-        let long_line = spools.add_from_log(&line(&[b'x'; PIECE_BYTES]), &mut LogPosition::default());
+        let long_line =
+            spools.add_from_log(&line(&[b'x'; PIECE_BYTES]), &mut LogPosition::at_start(512 << 20));
         assert!(long_line.is_err_and(|problem| problem.to_string().contains("lines longer than")));
-        let mut far = LogPosition { stored_bytes: ENGINE_LOG_FILE_MIB << 20, ..LogPosition::default() };
+        let mut far = LogPosition { stored_bytes: 512 << 20, ..LogPosition::at_start(512 << 20) };
         assert!(
             spools
                 .add_from_log(&line(b"\n"), &mut far)
