@@ -1,8 +1,13 @@
 //! TLS connections to servers outside the cluster. Their certificates must be issued by a CA that this machine trusts.
 
+use std::time::Duration;
+
 use hyper_util::client::legacy::connect::HttpConnector;
 pub use tls::{Connector, connect, connector};
 use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Probes keep a quiet connection open in NAT routers, and reveal one that a router has dropped.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A connection to a server, with or without TLS.
 pub trait ServerStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -14,6 +19,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ServerStream for T {}
 pub fn tcp() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
+    tcp.set_keepalive(Some(KEEP_ALIVE_INTERVAL));
+    tcp.set_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
     tcp
 }
 

@@ -145,6 +145,11 @@ pub(super) async fn accept(
         // Send small responses at once, without waiting for an acknowledgement. If this fails, the connection still
         // works.
         let _ = stream.set_nodelay(true);
+        if !client.ip().is_loopback()
+            && let Err(error) = mesita_os::keep_alive::keep_alive(&stream)
+        {
+            tracing::debug!(%error, %client, "cannot enable keepalive probes");
+        }
         // Above the limit, the connection closes at once, and `admit` logs the reason.
         if let Some(place) = connections.admit(client.ip()) {
             let peer = Connection::of(&stream, access).await;

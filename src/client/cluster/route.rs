@@ -60,6 +60,7 @@ impl Dialer for PinnedTls {
             let direct = || async {
                 let stream = TcpStream::connect(&self.address).await?;
                 stream.set_nodelay(true)?;
+                mesita_os::keep_alive::keep_alive(&stream)?;
                 io::Result::<Box<dyn ServerStream>>::Ok(Box::new(stream))
             };
             let url = format!("https://{}", self.address).parse().map_err(io::Error::other)?;

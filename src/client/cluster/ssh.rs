@@ -23,6 +23,8 @@ use crate::local::clusters::state_directory;
 const LOGIN_PERSISTS_SECONDS: u32 = 60;
 /// The longest directory for the sockets of such logins. `ssh` adds 58 bytes, and macOS allows 104 in the path of a socket.
 const MAX_SOCKET_DIRECTORY_BYTES: usize = 45;
+/// Without these, a login that a router has silently dropped would block all commands that share it for 15 minutes.
+const KEEP_ALIVE_OPTIONS: [&str; 2] = ["-oServerAliveInterval=10", "-oServerAliveCountMax=3"];
 /// Bytes of the error output of `ssh` that a message repeats.
 const MAX_ERROR_BYTES: u64 = 2_048;
 
@@ -70,7 +72,7 @@ impl Ssh {
     /// `ssh` with these options, up to the name of the host.
     fn command(&self, options: &[&str]) -> Command {
         let mut ssh = Command::new("ssh");
-        ssh.args(options).args(shared_login());
+        ssh.args(options).args(KEEP_ALIVE_OPTIONS).args(shared_login());
         ssh.args(self.user.iter().flat_map(|user| ["-l", user]));
         ssh.args(self.port.iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
         ssh.args(["--", self.host.trim_matches(['[', ']'])]);

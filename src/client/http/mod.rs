@@ -149,9 +149,7 @@ impl HttpClient {
     /// Fails if `base` is not an `http://` or `https://` address, or if this machine has no trusted CA certificates to
     /// verify it with.
     pub fn new(base: &str, timeout: Duration) -> Result<Self, ApiError> {
-        let mut tcp = tls_client::tcp();
-        tcp.set_keepalive(Some(IDLE_TIMEOUT));
-        Self::with_connector(base, timeout, Connector::Tcp(Outbound(tcp)))
+        Self::with_connector(base, timeout, Connector::Tcp(Outbound(tls_client::tcp())))
     }
 
     /// Creates a client that connects through `dialer`. `path` is prepended to the path of every call, and error
