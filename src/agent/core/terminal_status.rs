@@ -154,7 +154,9 @@ impl ContainerEnd {
             Exit::Lost => format!("{what} was lost: its exit status is unknown"),
         };
         if self.out_of_memory {
-            format!("{MEMORY_LIMIT_EXCEEDED}: {text}; increase the task's memory limit")
+            format!(
+                "{MEMORY_LIMIT_EXCEEDED}: {text}; increase the task's memory limit, or free memory on the host if the task has none"
+            )
         } else {
             text
         }

@@ -5,10 +5,12 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use nix::fcntl::{OFlag, open};
 use nix::sys::prctl::{set_child_subreaper, set_pdeathsig};
 use nix::sys::resource::Resource;
 use nix::sys::signal::Signal;
-use nix::unistd::{Gid, Uid, getppid, setgid, setgroups, setuid, write};
+use nix::sys::stat::Mode;
+use nix::unistd::{Gid, Uid, getppid, read, setgid, setgroups, setuid, write};
 
 use crate::users::Account;
 
@@ -23,10 +25,23 @@ pub fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(true)?)
 }
 
+/// Makes the child as likely to be killed for lack of memory as any process, even if its parent is protected.
+fn drop_memory_protection() -> nix::Result<()> {
+    let score = open(c"/proc/self/oom_score_adj", OFlag::O_RDWR | OFlag::O_CLOEXEC, Mode::empty())?;
+    let mut sign = [0];
+    read(&score, &mut sign)?;
+    if sign == *b"-" {
+        write(&score, b"0")?;
+    }
+    Ok(())
+}
+
 /// Lets the child enter control groups and switch to a user.
 #[expect(unsafe_code, reason = "code between fork and exec")]
 pub(crate) fn enter(command: &mut Command, entrances: Vec<File>, account: Option<Account>) {
     let prepare = move || {
+        // A sandbox may have no /proc, and the task must run in any case.
+        let _ = drop_memory_protection();
         // Enter the groups before the switch of users, because the task's user may not change them.
         for entrance in &entrances {
             write(entrance, b"0")?;
@@ -74,4 +89,25 @@ pub(crate) fn own_resource(name: &str) -> Option<Resource> {
         "SIGPENDING" => Resource::RLIMIT_SIGPENDING,
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root; scripts/test.sh runs it as root"]
+    fn as_root_a_task_does_not_inherit_the_protection_from_the_oom_killer() {
+        let score_of_child = |own: &str| {
+            std::fs::write("/proc/self/oom_score_adj", own).expect("written");
+            let mut command = Command::new("cat");
+            enter(command.arg("/proc/self/oom_score_adj"), Vec::new(), None);
+            String::from_utf8(command.output().expect("an output").stdout).expect("a number")
+        };
+        // Root in a container may not lower its score.
+        if std::fs::write("/proc/self/oom_score_adj", "-500").is_ok() {
+            assert_eq!(score_of_child("-500"), "0\n");
+        }
+        assert_eq!(score_of_child("200"), "200\n");
+    }
 }
