@@ -106,7 +106,7 @@ pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
         }
     };
     let change = &sent.change;
-    let unchanged = services.unchanged(change).await?;
+    let unchanged = services.through_outages().unchanged(change).await?;
     if !arguments.detach {
         let mut interrupt = signals::Interrupt::install()?;
         tokio::select! {

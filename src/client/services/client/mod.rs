@@ -101,6 +101,7 @@ fn ids_of(apps: &[Value]) -> impl Iterator<Item = &str> {
 pub struct MarathonClient {
     client: HttpClient,
     target: Target,
+    retries_reads: bool,
 }
 
 impl MarathonClient {
@@ -109,7 +110,14 @@ impl MarathonClient {
     /// # Errors
     /// The address is not valid.
     pub fn new(target: &Target) -> Result<Self> {
-        Ok(Self { client: target.client()?, target: target.clone() })
+        Ok(Self { client: target.client()?, target: target.clone(), retries_reads: false })
+    }
+
+    /// A client whose reads survive a leader change or a restart of the master. Use it to follow a change that the cluster
+    /// has accepted, because that change continues regardless.
+    #[must_use]
+    pub fn through_outages(&self) -> Self {
+        Self { retries_reads: true, ..self.clone() }
     }
 
     /// The compose project of the current folder.
@@ -461,7 +469,8 @@ impl MarathonClient {
     /// # Errors
     /// The cluster does not answer, or refuses.
     pub async fn get(&self, path: &str) -> Result<Value> {
-        self.check(self.client.get(path).await?)
+        let ask = || async { self.check(self.client.get(path).await?) };
+        if self.retries_reads { Box::pin(super::outage::through_outage(ask)).await } else { ask().await }
     }
 
     /// Like [`Self::get`], but refuses an answer without JSON, such as the login page of a proxy. It would pass for an empty

@@ -39,6 +39,7 @@ pub async fn settled(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<()> {
+    let services = &services.through_outages();
     if let Some(release) = change.release.as_ref().filter(|release| release.monitor.is_some()) {
         return Box::pin(verdict::follow_monitored(services, change, release, reporter)).await;
     }
@@ -56,6 +57,7 @@ pub async fn rolled_back(
     receipt: &Receipt,
     reporter: &dyn Reporter,
 ) -> Result<()> {
+    let services = &services.through_outages();
     let ids = receipt.monitoring.iter().flat_map(|monitoring| monitoring.periods_ms.keys());
     let wanted = ids.map(|id| (id.clone(), Wanted::Versions(vec![receipt.version.clone()]))).collect();
     let change = Change { deployment: receipt.deployment_id.clone(), wanted, ..Change::default() };
@@ -73,6 +75,7 @@ pub(crate) async fn settled_silently(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<()> {
+    let services = &services.through_outages();
     wait_and_explain(Progress::new(services, change, ProgressStyle::Hidden, reporter), timeout).await
 }
 
@@ -87,6 +90,7 @@ pub async fn with_progress(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), DeploymentFailure> {
+    let services = &services.through_outages();
     wait(
         Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter),
         timeout,
@@ -108,6 +112,7 @@ pub async fn with_reasons(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), DeploymentFailure> {
+    let services = &services.through_outages();
     let mut printed = None;
     let mut change = change.clone();
     loop {
@@ -158,4 +163,34 @@ async fn wait(
     };
     progress.finish();
     waited
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::Router;
+    use axum::http::StatusCode;
+
+    use super::*;
+    use crate::fixtures_tests::{RecordingReporter, serve};
+
+    #[tokio::test]
+    async fn a_wait_survives_an_election() {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let respond = move || {
+            let has_leader = requests.fetch_add(1, Ordering::Relaxed) >= 2;
+            std::future::ready(if has_leader {
+                (StatusCode::OK, "[]")
+            } else {
+                (StatusCode::SERVICE_UNAVAILABLE, "{}")
+            })
+        };
+        let services = serve(Router::new().fallback(respond)).await;
+        let waited =
+            settled_silently(&services, &Change::default(), DEPLOY_TIMEOUT, &RecordingReporter::default())
+                .await;
+        assert_eq!(waited.map_err(|error| error.message), Ok(()));
+    }
 }
