@@ -1,12 +1,13 @@
 //! Deploys a project to an already running cluster, for `up` and `dev`.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit, Result};
-use mesita_project::apply::{self, DeploymentPlan};
+use mesita_client::{Exit, Result};
+use mesita_project::apply::{self, DeploymentPlan, UpError};
 use mesita_project::cluster_search::ProjectCluster;
 use mesita_project::local::project_lock::ProjectLock;
 use mesita_project::sources::Definitions;
@@ -37,7 +38,7 @@ pub(crate) enum AfterUpdate {
 pub(crate) async fn update(
     cluster: &ProjectCluster,
     definitions: Definitions,
-    afterwards: AfterUpdate,
+    mut afterwards: AfterUpdate,
     timeout: Duration,
     global: &Global,
 ) -> Result<Exit> {
@@ -50,37 +51,48 @@ pub(crate) async fn update(
         plan = DeploymentPlan::new(definitions.clone(), Some(target), &printer) => plan?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    let deploying = Box::pin(async {
+    let sending = Box::pin(async {
         let lock = ProjectLock::take(&project, timeout, &printer).await?;
-        apply::up(&mut plan, &services, lock, timeout, &printer).await.map_err(ClientError::from)
+        apply::begin_up(&mut plan, &services, lock, timeout, &printer).await
     });
-    tokio::select! {
-        deployed = deploying => deployed?,
+    let sent = tokio::select! {
+        sent = sending => sent?,
         () = interrupt.wait() => return Ok(interrupted(printer)),
+    };
+    let watch = if let AfterUpdate::Develop(watch) = &mut afterwards { watch.take() } else { None };
+    // A program that reads JSON gets either the ready line or a failure.
+    let outlasts_failure = watch.is_some() && !printer.is_json();
+    // This starts before the services are healthy, because the next edit may be what fixes them.
+    let mut watching = Box::pin(async {
+        if let Some(watch) = watch {
+            watch.run(plan.apps.clone(), &services, &printer).await;
+        }
+        std::future::pending::<Infallible>().await
+    });
+    if let Some(sent) = sent {
+        tokio::select! {
+            settled = Box::pin(sent.settled(timeout)) => match settled {
+                Err(UpError::Deployment(error)) if outlasts_failure => printer.error(&error),
+                settled => settled?,
+            },
+            never = &mut watching => match never {},
+            () = interrupt.wait() => return Ok(interrupted(printer)),
+        }
     }
-    let watch = match afterwards {
+    match afterwards {
         AfterUpdate::Report => {
             return printer.report(&started(&project, &services).await?).map(|()| Exit::Ok);
         }
-        AfterUpdate::Follow => None,
-        AfterUpdate::Develop(watch) if printer.is_json() => {
-            printer.data(&[ready_line(target)]).map(|()| watch)?
-        }
-        AfterUpdate::Develop(watch) => watch,
-    };
+        AfterUpdate::Develop(_) if printer.is_json() => printer.data(&[ready_line(target)])?,
+        AfterUpdate::Develop(_) | AfterUpdate::Follow => {}
+    }
     printer.note(&format!(
         "the project is already running at {}; Ctrl-C stops only this output",
         target.address()
     ));
-    let watching = Box::pin(async {
-        match watch {
-            Some(watch) => watch.run(plan.apps.clone(), &services, &printer).await,
-            None => std::future::pending().await,
-        }
-    });
     tokio::select! {
         followed = Box::pin(service_logs::follow_all(&services, definitions.unattached(), global)) => followed?,
-        () = watching => {}
+        never = watching => match never {},
         () = interrupt.wait() => printer.note("the project is still running; run `mesita down` to stop it"),
     }
     Ok(Exit::Ok)

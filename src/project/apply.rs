@@ -154,13 +154,28 @@ pub async fn up(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), UpError> {
+    match begin_up(plan, services, lock, timeout, reporter).await.map_err(UpError::Deployment)? {
+        Some(sent) => sent.settled(timeout).await,
+        None => Ok(()),
+    }
+}
+
+/// Like [`up`], but leaves the wait to the caller. Returns `None` if there are no services to wait for.
+///
+/// # Errors
+/// The cluster rejects the plan.
+pub async fn begin_up<'a>(
+    plan: &mut DeploymentPlan,
+    services: &'a MarathonClient,
+    _lock: Option<ProjectLock>,
+    timeout: Duration,
+    reporter: &'a dyn Reporter,
+) -> Result<Option<SentPlan<'a>>> {
     if plan.apps.is_empty() {
-        return plan.rollout.orphans.apply(services, timeout, reporter).await.map_err(UpError::Deployment);
+        return plan.rollout.orphans.apply(services, timeout, reporter).await.map(|()| None);
     }
     plan.rollout.min_run = MIN_RUN_TIME;
-    let sent = plan.send(services, true, timeout, reporter).await;
-    drop(lock);
-    sent.map_err(UpError::Deployment)?.settled(timeout).await
+    plan.send(services, true, timeout, reporter).await.map(Some)
 }
 
 /// The cluster to which `mesita deploy` goes: the one that runs the project, else the one that other commands find.

@@ -6,9 +6,11 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::{Child, Output, Stdio};
 use std::sync::mpsc;
+use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::compose_folder::ComposeFolder;
 use crate::engine::{ContainerCleanup, Image};
 use crate::support::{DEADLINE, end, lines_of, output_of, own_run_id, program, wait_for};
 
@@ -152,6 +154,29 @@ services:
     fs::remove_file(&page).expect("removed");
     dev.says("web: deleted 1 file");
     has(None);
+}
+
+#[test]
+fn an_edit_reaches_an_unhealthy_service_of_a_project_that_is_already_running() {
+    let Some(project) = ComposeFolder::new() else { return };
+    fs::create_dir(project.path().join("site")).expect("created");
+    let check = json!({ "test": "test -e /www/fixed", "interval": "1s", "start_period": "10m", "start_interval": "1s" });
+    let develop = json!({ "watch": [{ "path": "./site", "target": "/www", "action": "sync" }] });
+    let web = project.service("exec sleep 1000", json!({ "healthcheck": check, "develop": develop }));
+    project.save(&json!({ "services": { "web": web } }));
+    let started = output_of(&mut project.command(&["compose", "up", "--detach"]));
+    assert!(started.status.success(), "{started:?}");
+
+    let mut dev = project.command(&["dev", "--watch", "--json"]);
+    let mut child = dev.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("the program starts");
+    let lines = lines_of(&mut child);
+    let _dev = Watching { child, master: String::new(), notes: mpsc::channel().1 };
+    let line = wait_for("the ready line", || {
+        // The command may not be watching yet.
+        fs::write(project.path().join("site/fixed"), "").expect("written");
+        lines.recv_timeout(Duration::from_secs(1)).ok()
+    });
+    assert!(line.contains(r#""event":"ready""#), "{line}");
 }
 
 #[test]
