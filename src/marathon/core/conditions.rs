@@ -1,6 +1,7 @@
 //! Applies node conditions to services.
 //!
-//! - An instance is not placed on a node whose conditions would prevent it from starting.
+//! - An instance is not placed on a node whose conditions would prevent it from starting. A service that has run before
+//!   and has no other node still restarts despite a disk condition, which begins while some space is left.
 //! - During a Docker outage on a node, instances that are starting or cannot be observed are replaced elsewhere. An
 //!   instance with data on the node is never replaced, because it may still be writing.
 //! - An update does not stop an old instance while conditions prevent the new one from starting.
@@ -44,8 +45,17 @@ impl Services {
     /// Rejects the offer of an agent with a condition.
     pub(super) fn condition_refusal(&self, app: &AppSpec, agent_id: &str) -> Option<Reject> {
         let agent = self.nodes.get(agent_id)?;
-        let details = obstacle(agent, app)?.describe(machine_name(&agent.info));
+        let details = self.launch_obstacle(agent, app)?.describe(machine_name(&agent.info));
         Some(RejectReason::UnfulfilledConstraint.because(details))
+    }
+
+    fn launch_obstacle(&self, agent: &KnownAgent, app: &AppSpec) -> Option<Condition> {
+        let condition = obstacle(agent, app)?;
+        let is_only_disk = agent.conditions.present.keys().all(|one| one.is_disk_shortage());
+        let is_restart = self.unstarted(app.id()).is_none();
+        let has_no_other_node =
+            || app.is_global || keeps_data_in_one_place(app) || !self.has_ready_node_for(app);
+        (!(is_only_disk && is_restart && has_no_other_node())).then_some(condition)
     }
 
     /// The agent of an instance, if the engine that has the instance's container is down or unresponsive.
@@ -151,6 +161,9 @@ impl Services {
             let has_instance =
                 statuses.any(|status| status.instance.agent_id == agent.id() && !status.is_over());
             let consequence = match has_instance {
+                _ if self.launch_obstacle(agent, app).is_none() && (has_instance || lacks_instances) => {
+                    "it cannot be updated there, and may fail to restart"
+                }
                 true if agent.conditions.hides_containers => "the state of its instances there is unknown",
                 true => "no new instances will be started there",
                 false if lacks_instances => "it cannot start there",

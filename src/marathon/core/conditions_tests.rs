@@ -191,3 +191,26 @@ fn a_database_gets_its_head_start_when_the_engine_returns_from_a_long_outage() {
         assert!(launched.len() == 1 && launched[0].starts_with(app), "{launched:?}");
     }
 }
+
+#[test]
+fn a_crashed_service_restarts_on_an_almost_full_disk_only_if_no_other_node_can_take_it() {
+    let mut nodes = Nodes::running(&[web(1, &json!({}))]);
+    let crash = |nodes: &mut Nodes| {
+        let tasks = nodes.script.tasks_of("/web");
+        nodes.report(&tasks, TaskFailed);
+        nodes.script.run_for(seconds(10));
+        nodes.start_all()
+    };
+    let first = nodes.hosts("/web");
+    nodes.set_condition(&first, Condition::EngineDiskFull);
+    assert_eq!(crash(&mut nodes).len(), 1);
+    assert_ne!(nodes.hosts("/web"), first);
+
+    ["a", "b", "c"].into_iter().for_each(|host| nodes.set_condition(host, Condition::DataDiskFull));
+    assert_eq!(crash(&mut nodes).len(), 1);
+    nodes.script.put(&[database(&json!({}))]);
+    assert_eq!(nodes.start_all(), [""; 0], "new work waits");
+
+    ["a", "b", "c"].into_iter().for_each(|host| nodes.set_condition(host, Condition::EngineDown));
+    assert_eq!(crash(&mut nodes), [""; 0]);
+}

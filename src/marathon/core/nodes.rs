@@ -167,6 +167,7 @@ impl Services {
         }
         if has_changed {
             self.place_again();
+            self.review_pinned_losses();
         }
     }
 

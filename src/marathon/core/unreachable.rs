@@ -1,5 +1,6 @@
 //! Tasks on unreachable agents (Marathon's `unreachableStrategy`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::marathon::UnreachableStrategy;
@@ -12,6 +13,7 @@ use mesita_state::{Command, Instance, State};
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
+use super::placement_failure::refusal;
 use super::state::Services;
 
 /// Upper limit of the times in an `unreachableStrategy`.
@@ -58,6 +60,9 @@ impl Services {
     /// Handles the report that a task's agent is unreachable. Returns whether the instance waits for the agent.
     pub(super) fn on_unreachable(&mut self, instance: &Instance, update: &v1::TaskStatus, now: Now) -> bool {
         let limits = self.limits(instance);
+        if self.is_pinned(instance) {
+            self.pinned_losses.insert(instance.app_id.clone());
+        }
         let keeps_volumes = self.keeps_volumes_for_successor(instance);
         let Some(status) = self.status_mut(instance) else { return false };
         // If the task should end anyway, the framework kills it when its agent comes back.
@@ -91,7 +96,40 @@ impl Services {
             Some(app) if has_default_strategy(app) && is_bound_by_volumes(&self.state, instance) => self
                 .is_bound_only_by_unnamed_volumes(instance)
                 .then_some((UNNAMED_VOLUME_TIMEOUT, UNNAMED_VOLUME_TIMEOUT)),
+            _ if self.is_pinned(instance) => None,
             app => limits_of_app(app),
+        }
+    }
+
+    /// Whether constraints rule out every other node. Giving the instance up would then only restart it when its node
+    /// returns, although it may have been running all along.
+    fn is_pinned(&self, instance: &Instance) -> bool {
+        let app = self.app(&instance.app_id).filter(|app| has_default_strategy(app) && !app.is_global);
+        let Some(app) = app.filter(|app| !app.constraints.is_empty() && self.nodes.have_names()) else {
+            return false;
+        };
+        let mut others = self.nodes.active().filter(|agent| agent.id() != instance.agent_id).peekable();
+        !has_data_on_machine(&self.state, instance)
+            && others.peek().is_some()
+            && others.all(|agent| refusal(app, &agent.info, &[], &[]).is_some())
+    }
+
+    /// Gives up the unreachable instances that waited only for lack of another node, if there is one now.
+    pub(super) fn review_pinned_losses(&mut self) {
+        for id in std::mem::take(&mut self.pinned_losses) {
+            let lost = self.instances_of(&id).filter(|(_, status)| status.unreachable.is_some());
+            for instance in Vec::from_iter(lost.map(|(instance, _)| Arc::clone(instance))) {
+                if self.is_pinned(&instance) {
+                    self.pinned_losses.insert(id.clone());
+                } else if self.limits(&instance).is_some_and(|(_, expunge)| expunge.is_zero())
+                    && let Some(deadlines) =
+                        self.status_mut(&instance).and_then(|one| one.unreachable.as_mut())
+                {
+                    deadlines.inactive_at = Some(Mono::default());
+                    deadlines.expunge_at = Some(Mono::default());
+                    self.mark_dirty(&id);
+                }
+            }
         }
     }
 
@@ -149,6 +187,7 @@ impl Services {
                      lost, {}",
                     loss_advice(self, volume)
                 ),
+                None if self.is_pinned(instance) => "; no other node satisfies its constraints".to_owned(),
                 None => String::new(),
             };
             let (task_id, since) = (&instance.task_id, unreachable.since);

@@ -5,6 +5,7 @@ use mesita_api::v1::TaskState::{TaskGoneByOperator, TaskRunning, TaskUnreachable
 use mesita_api::v1::scheduler::{Event, call, event};
 use serde_json::json;
 
+use super::departures_tests::Nodes;
 use super::script_tests::{Script, app, seconds};
 
 fn unreachable(strategy: serde_json::Value) -> (Script, String) {
@@ -84,4 +85,44 @@ fn the_removal_of_an_agent_ends_the_wait_for_a_task_that_the_master_does_not_kno
     script.commit();
     script.launch_all();
     assert_eq!(script.take_launches().len(), 1);
+}
+
+/// A service that only the node `a` can run, and its task, after that node has become unreachable.
+fn pinned_and_cut_off() -> (Nodes, Vec<String>) {
+    let pinned = app("/web", 1, json!({ "constraints": [["hostname", "LIKE", "a|d"]] }));
+    let mut nodes = Nodes::running(&[pinned]);
+    let tasks = nodes.script.tasks_of("/web");
+    nodes.change("a", |agent| agent.is_reachable = false);
+    nodes.report(&tasks, TaskUnreachable);
+    nodes.script.run_for(seconds(60));
+    nodes.script.commit();
+    (nodes, tasks)
+}
+
+#[test]
+fn a_task_that_no_other_node_could_run_survives_an_outage() {
+    let (mut nodes, tasks) = pinned_and_cut_off();
+    let reasons = nodes.script.core.reasons("/web", nodes.script.now.mono).concat();
+    assert!(reasons.contains("no other node satisfies its constraints"), "{reasons}");
+    nodes.change("a", |agent| agent.is_reachable = true);
+    nodes.report(&tasks, TaskRunning);
+    assert_eq!((nodes.start_all(), nodes.script.take_kills()), (Vec::new(), Vec::new()));
+    assert_eq!(nodes.script.tasks_of("/web"), tasks);
+}
+
+#[test]
+fn such_a_task_is_replaced_when_a_suitable_node_joins() {
+    let (mut nodes, _) = pinned_and_cut_off();
+    nodes.join("d");
+    nodes.script.commit();
+    nodes.start_all();
+    assert_eq!(nodes.hosts("/web"), "d");
+}
+
+#[test]
+fn such_a_task_is_replaced_when_its_constraint_is_removed() {
+    let (mut nodes, tasks) = pinned_and_cut_off();
+    nodes.script.put(&[app("/web", 1, json!({ "constraints": [] }))]);
+    assert_eq!(nodes.start_all().len(), 1);
+    assert_eq!(nodes.script.take_kills(), tasks);
 }

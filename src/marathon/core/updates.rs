@@ -375,7 +375,10 @@ fn note_health_and_addresses(status: &mut InstanceStatus, update: v1::TaskStatus
     match update.healthy {
         Some(true) => status.agent_health_cause = None,
         Some(false) => {
-            status.agent_health_cause = update.message.or_else(|| status.agent_health_cause.take());
+            // The message of a reconciliation says nothing about the check.
+            let is_from_check = update.reason() != v1::task_status::Reason::Reconciliation;
+            let cause = update.message.filter(|_| is_from_check);
+            status.agent_health_cause = cause.or_else(|| status.agent_health_cause.take());
         }
         None if update.reason() == v1::task_status::Reason::TaskHealthCheckStatusUpdated => {
             status.agent_health_cause = update.message;

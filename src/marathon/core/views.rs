@@ -306,7 +306,8 @@ impl Services {
             if status.awaits_agent_health() {
                 let cause = cause.unwrap_or("its health check has not passed yet");
                 reasons.push(format!("{} is not healthy yet: {cause}", instance.task_id));
-            } else if let Some(cause) = cause.filter(|_| status.agent_health == Some(false)) {
+            } else if status.agent_health == Some(false) {
+                let cause = cause.unwrap_or("its health check has failed");
                 reasons.push(format!("{} is unhealthy: {cause}", instance.task_id));
             }
         }
