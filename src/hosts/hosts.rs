@@ -1,11 +1,10 @@
 //! The handle through which a test uses a cluster's virtual hosts.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, fs, io};
 
 use mesita_api::faults::LinkEffect;
 
@@ -17,7 +16,7 @@ use crate::machine::publish_names;
 use crate::nemesis::{Nemesis, NemesisRun};
 use crate::program::Program;
 use crate::readiness::wait_ready;
-use crate::replica::{Definition, Replica};
+use crate::replica::{Replica, create_files};
 use crate::service::Service;
 use crate::shared::{Shared, State, lock};
 
@@ -223,16 +222,6 @@ impl Hosts {
     pub fn report(&self) -> String {
         self.0.report()
     }
-}
-
-fn create_files(definition: &Definition, directory: &Path) -> io::Result<()> {
-    fs::create_dir_all(directory)?;
-    for (path, content) in &definition.files {
-        let path = directory.join(path);
-        fs::create_dir_all(path.parent().unwrap_or(directory))?;
-        fs::write(path, content)?;
-    }
-    Ok(())
 }
 
 impl fmt::Debug for Hosts {

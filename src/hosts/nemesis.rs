@@ -38,7 +38,15 @@ pub struct NemesisRun {
     hosts: Hosts,
     seed: u64,
     stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<Vec<String>, HostError>>,
+    task: JoinHandle<Result<Injected, HostError>>,
+}
+
+/// The faults of a nemesis so far.
+#[derive(Debug, Default)]
+struct Injected {
+    faults: Vec<String>,
+    /// Whether any of them has affected a packet, or a host that is in use.
+    has_effect: bool,
 }
 
 /// What a nemesis did.
@@ -142,13 +150,15 @@ impl NemesisRun {
     ///
     /// # Errors
     /// Returns an error if a replica has exited unexpectedly or does not recover within its timeout. Also returns an
-    /// error if a fault could not be injected, or if the workload finished before the first fault.
+    /// error if a fault could not be injected, if the workload finished before the first fault, or if no fault
+    /// had an effect.
     pub async fn finish(self) -> Result<NemesisReport, HostError> {
         let Self { hosts, seed, stop, task } = self;
         drop(stop);
         let injected = task.await.unwrap_or(Err(HostError::Stopped));
         hosts.heal().await?;
-        let faults = injected.map_err(|error| hosts.0.failed(format!("the nemesis failed: {error}")))?;
+        let Injected { faults, has_effect } =
+            injected.map_err(|error| hosts.0.failed(format!("the nemesis failed: {error}")))?;
         if faults.is_empty() {
             return Err(HostError::Invalid(
                 "the workload finished before the nemesis injected a fault; run it for longer, or reduce \
@@ -158,6 +168,13 @@ impl NemesisRun {
         }
         let timeout = hosts.0.replicas().iter().map(|replica| replica.definition.timeout).max();
         hosts.wait_healthy(timeout.unwrap_or(Duration::MAX)).await?;
+        if !has_effect {
+            return Err(hosts.0.failed(
+                "no fault of the nemesis affected a packet or a program; it acts only between hosts, so run replicas on \
+                 several of them, choose theirs with `on_hosts`, or run the workload for longer"
+                    .to_owned(),
+            ));
+        }
         Ok(NemesisReport { seed, faults })
     }
 }
@@ -166,18 +183,18 @@ async fn inject_until_stopped(
     hosts: Hosts,
     mut schedule: Schedule,
     mut stopped: oneshot::Receiver<()>,
-) -> Result<Vec<String>, HostError> {
-    let mut faults = Vec::new();
+) -> Result<Injected, HostError> {
+    let mut injected = Injected::default();
     loop {
         let step = schedule.next_step();
         if tokio::time::timeout(step.quiet, &mut stopped).await.is_ok() {
-            return Ok(faults);
+            return Ok(injected);
         }
         restart_after_full_disks(&hosts)?;
-        faults.push(step.to_string());
+        injected.faults.push(step.to_string());
         let waiting = async { tokio::time::timeout(step.duration, &mut stopped).await.is_ok() };
-        if with_fault(&hosts, step.action, waiting).await? {
-            return Ok(faults);
+        if with_fault(&hosts, step.action, waiting, &mut injected.has_effect).await? {
+            return Ok(injected);
         }
     }
 }
@@ -187,13 +204,20 @@ async fn with_fault(
     hosts: &Hosts,
     action: Action,
     waiting: impl Future<Output = bool>,
+    has_effect: &mut bool,
 ) -> Result<bool, HostError> {
+    if let Action::Crash(number) | Action::Pause(number) | Action::FillDisk(number) = action {
+        // Without replicas, the test is about the agents and their tasks.
+        *has_effect |=
+            hosts.0.replicas().is_empty() || hosts.0.replicas_on(number).any(|one| one.is_running());
+    }
     let is_stopped;
     match action {
         Action::Link { from, to, one_way, effect } => {
             let link = Link::between(&hosts.0, &from, &to)?;
             let outage = if one_way { link.one_way() } else { link }.inject(effect).await?;
             is_stopped = waiting.await;
+            *has_effect |= outage.packets().await? > 0;
             outage.heal().await?;
         }
         Action::Crash(number) => {

@@ -3,8 +3,9 @@
 //! Each run has two threads. One is the parent of the process, so Linux kills the process if the test is killed. The
 //! other reads the output, so a busy runtime never blocks the program.
 
+use std::fs;
 use std::io::{self, BufRead as _, BufReader, PipeReader, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use nix::sys::signal::Signal;
 
 use crate::command::Invocation;
 use crate::core::addresses::host_name;
-use crate::core::excuse::Excuse;
+use crate::core::excuse::{Excuse, is_fatal};
 use crate::core::log::{Log, LogMark};
 use crate::core::timeline::exit_of;
 use crate::error::HostError;
@@ -140,6 +141,12 @@ impl Replica {
             }
             let host = state.machines[self.definition.host].running()?;
             shared.history.record(format!("starting {} on {}", self.name(), host_name(self.definition.host)));
+            // The test may have wiped the replica's data.
+            let directory = host.system.disk_outside().join(self.name());
+            if !directory.exists() {
+                create_files(&self.definition, &directory)
+                    .map_err(HostError::cannot(format!("create the files of {}", self.name())))?;
+            }
             let log_start = shared.history.mark();
             Ok(self.spawn(&host, &shared.history).map(|pid| {
                 let started = shared.history.now();
@@ -232,7 +239,7 @@ impl Replica {
         let mut run = lock(&self.run);
         let has_completed = code == 0 && self.definition.may_complete;
         match run.excuse.filter(|excuse| excuse.explains_exit(code, now)) {
-            _ if run.intent != Intent::Run => {}
+            _ if run.intent != Intent::Run => return is_fatal(code),
             None | Some(Excuse::FullDisk { .. }) if has_completed => {}
             Some(_) => run.intent = Intent::Killed,
             None => return true,
@@ -243,6 +250,14 @@ impl Replica {
     /// Returns the exit code of a crash that the test has not been told about, and marks it as reported.
     pub(crate) fn take_crash(&self) -> Option<i32> {
         lock(&self.unreported_crash).take()
+    }
+
+    /// Declares that the test knows of the last exit. A replica that has crashed then stays down like a stopped one.
+    pub(crate) fn accept_exit(&self) {
+        let mut run = lock(&self.run);
+        if self.take_crash().is_some() && matches!(run.phase, Phase::Exited { .. }) {
+            run.intent = Intent::Stopped;
+        }
     }
 
     /// Declares that the running process may exit because of a fault.
@@ -318,6 +333,16 @@ impl Replica {
         processes::signal_group(pid, signal);
         descendants.into_iter().chain([pid]).for_each(|pid| processes::signal(pid, signal));
     }
+}
+
+pub(crate) fn create_files(definition: &Definition, directory: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    for (path, content) in &definition.files {
+        let path = directory.join(path);
+        fs::create_dir_all(path.parent().unwrap_or(directory))?;
+        fs::write(path, content)?;
+    }
+    Ok(())
 }
 
 fn descendants(pid: i32) -> Vec<Process> {

@@ -220,7 +220,11 @@ impl Service {
         self.shared.record_fault(format!("stopping {self}"));
         replicas.iter().for_each(|replica| replica.terminate());
         match self.wait_all_exited(replicas, STOP_GRACE).await {
-            Err(HostError::Timeout { .. }) => replicas.iter().for_each(|replica| replica.kill()),
+            Err(HostError::Timeout { .. }) => {
+                self.shared
+                    .record_fault(format!("killing {self}, which has not stopped within {STOP_GRACE:?}"));
+                replicas.iter().for_each(|replica| replica.kill());
+            }
             exited => return exited,
         }
         self.wait_all_exited(replicas, KILL_TIMEOUT).await
@@ -317,8 +321,8 @@ impl Service {
     }
 
     /// Waits until the replica is no longer running, and returns its exit code. If it was terminated by a signal, the
-    /// code is 128 plus the signal number. The test has then seen this exit, so it no longer fails `start` or the
-    /// cluster's shutdown.
+    /// code is 128 plus the signal number. An unexpected exit then no longer fails the test, and the replica
+    /// stays down until you call [`Service::start`].
     ///
     /// # Errors
     /// Returns an error if the timeout expires.
@@ -330,7 +334,7 @@ impl Service {
             Phase::NotStarted => Err(HostError::NotRunning { service: self.to_string() }),
         };
         let code = self.shared.wait_for(&format!("{} to exit", replica.name()), timeout, exit_code).await?;
-        replica.take_crash();
+        replica.accept_exit();
         Ok(code)
     }
 

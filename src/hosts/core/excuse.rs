@@ -3,11 +3,17 @@
 use std::time::Duration;
 
 use mesita_base::time::Mono;
+use nix::libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV};
 
 /// How long after such a fault any exit is attributed to it.
 pub(crate) const REACTION_TIME: Duration = Duration::from_secs(10);
 /// Shells add this to the number of the signal that terminated a process.
 const SIGNAL_EXIT_BASE: i32 = 128;
+
+/// Whether an exit code stands for a signal with which the system or the program itself reports a bug.
+pub(crate) fn is_fatal(code: i32) -> bool {
+    [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV].contains(&(code - SIGNAL_EXIT_BASE))
+}
 
 /// Why an exit would not be a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +29,13 @@ impl Excuse {
         match self {
             // A graceful shutdown may take any time.
             Self::Signal { number, .. } => {
-                self.predicts_exit(now) || code == 0 || code == SIGNAL_EXIT_BASE + number
+                self.predicts_exit(now) && !is_fatal(code) || code == 0 || code == SIGNAL_EXIT_BASE + number
             }
-            Self::FullDisk { freed } => freed.is_none_or(|freed| now.since(freed) < REACTION_TIME),
+            Self::FullDisk { freed } => {
+                // Databases abort on purpose if they cannot write, and a write to a mapped file causes SIGBUS.
+                let is_plausible = !is_fatal(code) || [SIGABRT, SIGBUS].contains(&(code - SIGNAL_EXIT_BASE));
+                is_plausible && freed.is_none_or(|freed| now.since(freed) < REACTION_TIME)
+            }
         }
     }
 
@@ -44,7 +54,7 @@ mod tests {
         let (sent, late) = (Mono::default(), Mono::default().after(REACTION_TIME));
         let term = Excuse::Signal { number: 15, sent };
         assert!(term.predicts_exit(sent) && term.explains_exit(2, sent));
-        assert!(!term.predicts_exit(late));
+        assert!(!term.predicts_exit(late) && !term.explains_exit(134, sent));
         assert_eq!([0, 143, 1, 139].map(|code| term.explains_exit(code, late)), [true, true, false, false]);
     }
 
@@ -55,5 +65,6 @@ mod tests {
         let freed = Excuse::FullDisk { freed: Some(start) };
         assert!(freed.explains_exit(1, start) && !freed.explains_exit(1, late));
         assert!(!freed.predicts_exit(start));
+        assert_eq!([134, 135, 139].map(|code| freed.explains_exit(code, start)), [true, true, false]);
     }
 }

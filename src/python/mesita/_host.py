@@ -103,6 +103,7 @@ class HostService(Service):
 
     The methods of `Service` apply to its processes, and file paths are relative to the replica's working directory.
     `scale`, `run`, `copy_in`, `copy_out` and the options of `exec` other than `timeout` raise `DefinitionError`.
+    `stop` sends SIGTERM, and SIGKILL after 10 seconds. Addresses stay the same for the lifetime of the cluster.
     """
 
     _replica_count: int = 1

@@ -80,6 +80,15 @@ fn a_program_that_exits_just_after_a_full_disk_is_restarted() {
 }
 
 #[test]
+fn a_run_whose_faults_affect_nothing_is_not_a_success() {
+    let Some(lab) = Lab::new() else { return };
+    lab.run(shell("db", "echo up; exec sleep 1000").ready_log("up")).unwrap();
+    let nemesis = quick().faults([FaultKind::Partition, FaultKind::Pause]).on_hosts([1, 2]).seed(1);
+    let error = problem(lab.with_nemesis(nemesis, || wait_reported(&lab, "is resumed", 2)));
+    assert!(error.starts_with("no fault of the nemesis affected a packet or a program"), "{error}");
+}
+
+#[test]
 fn a_run_without_faults_is_not_a_success() {
     let Some(lab) = Lab::new() else { return };
     let hourly = Nemesis::new().fault_duration(Duration::from_secs(3_600));

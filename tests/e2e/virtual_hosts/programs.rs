@@ -110,7 +110,7 @@ fn an_exit_after_a_harmless_signal_is_a_failure() {
     app.wait_for_log("reloaded", DEADLINE).unwrap();
     assert!(problem(app.signal("RELOAD")).contains(r#""RELOAD" is not a signal name"#));
     app.signal("SIGUSR1").unwrap();
-    assert_eq!(app.wait_exit(DEADLINE).unwrap(), 7);
+    wait_for("the exit", || lab.report().contains("app-1 exited").then_some(()));
     assert_eq!(problem(lab.wait_healthy(DEADLINE)), "app-1 exited unexpectedly with code 7");
 }
 
@@ -138,6 +138,7 @@ fn a_restart_reports_a_crash_once_unless_the_test_has_seen_it() {
     app.wait_healthy(DEADLINE).unwrap();
     crash(&lab, &app);
     assert_eq!(app.wait_exit(DEADLINE).unwrap(), 7);
+    lab.wait_healthy(DEADLINE).unwrap();
     app.restart().unwrap();
     lab.cluster.shutdown().unwrap();
 }
@@ -166,6 +167,26 @@ fn a_program_that_survives_quit_becomes_healthy_and_can_still_crash() {
     assert_eq!(app.logs().unwrap(), "up\ndumped\n");
     crash(&lab, &app);
     assert_eq!(problem(lab.wait_healthy(DEADLINE)), CRASHED);
+}
+
+#[test]
+fn a_program_that_aborts_while_it_stops_fails_its_restart() {
+    let Some(lab) = Lab::new() else { return };
+    let script = "ulimit -c 0; trap 'kill -ABRT $$' TERM; echo up; while true; do sleep 0.05; done";
+    let app = lab.run(shell("app", script).ready_log("up")).unwrap();
+    assert_eq!(problem(app.restart()), "app-1 exited unexpectedly with code 134");
+}
+
+#[test]
+fn a_replica_whose_directory_was_wiped_starts_with_its_initial_files() {
+    let Some(lab) = Lab::new() else { return };
+    let db = lab
+        .run(shell("db", "ls; touch rows; echo up; exec sleep 1000").file("conf", "").ready_log("up"))
+        .unwrap();
+    db.kill().unwrap();
+    std::fs::remove_dir_all(db.data_dir().unwrap()).unwrap();
+    db.wait_healthy(DEADLINE).unwrap();
+    assert_eq!(db.logs().unwrap(), "conf\nup\nconf\nup\n");
 }
 
 #[test]
