@@ -157,6 +157,13 @@ impl Agents {
         self.deactivations.get(id).copied()
     }
 
+    /// The registered agents whose drain has not finished.
+    pub(super) fn draining(&self) -> impl Iterator<Item = (&AgentId, &Agent)> {
+        let open =
+            self.deactivations.iter().filter(|(_, deactivation)| open_drain(Some(**deactivation)).is_some());
+        open.filter_map(|(id, _)| Some((id, self.get(id)?)))
+    }
+
     /// The draining agents that have changed since the last call.
     pub(super) fn take_changed_drains(&mut self) -> BTreeSet<AgentId> {
         std::mem::take(&mut self.changed_drains)

@@ -13,7 +13,7 @@ use std::time::Duration;
 use mesita_api::agent_protocol::{self, to_agent};
 use mesita_api::v1::master::call;
 use mesita_api::{ApiError, v1};
-use mesita_base::id::AgentId;
+use mesita_base::id::{AgentId, FrameworkId, TaskId};
 use mesita_base::time::{Now, Timestamp};
 use mesita_registry::core::{
     Change, DEACTIVATES_AGENTS, Deactivation, DeactivationChange, Drain, MOVES_SERVICES,
@@ -41,10 +41,14 @@ impl Agent {
     /// The drain of the agent, once no task and no operation is left whose end a framework has not acknowledged. An
     /// agent that is disconnected must return first, because it may have tasks that the master does not know.
     pub(super) fn drain_to_finish(&self) -> Option<Drain> {
-        let has_ended_all_tasks =
-            self.tasks.is_empty() && self.duplicates.is_empty() && self.operations.count() == 0;
+        self.drain_apart_from_tasks().filter(|_| self.tasks.is_empty())
+    }
+
+    /// The drain of the agent, if nothing but tasks could keep it from finishing.
+    fn drain_apart_from_tasks(&self) -> Option<Drain> {
         let is_changing = self.removal_proposed || self.drain_end_proposed;
-        let is_over = self.link.is_some() && !is_changing && has_ended_all_tasks;
+        let is_over =
+            self.link.is_some() && !is_changing && self.duplicates.is_empty() && self.operations.count() == 0;
         open_drain(self.deactivation).filter(|_| is_over)
     }
 }
@@ -160,10 +164,26 @@ impl Master {
         effects.push(Effect::to_agent(link, to_agent::Message::Drain(order)));
     }
 
-    /// Ends the drains of agents that have no tasks any more.
+    /// Whether a drain waits only for schedulers that are disconnected, and therefore cannot acknowledge the end of their
+    /// tasks. They get those updates when they return, so a drain that removes the agent must still wait.
+    fn awaits_only_absent_schedulers(&self, agent: &Agent) -> bool {
+        let is_unacknowledged = |(framework_id, task_id): &(FrameworkId, TaskId)| {
+            let task = self.frameworks.get(framework_id).and_then(|framework| framework.tasks.get(task_id));
+            self.frameworks.conn(framework_id).is_none() && task.is_some_and(|task| task.has_ended())
+        };
+        agent.drain_apart_from_tasks().is_some_and(|drain| !drain.mark_gone)
+            && agent.tasks.iter().all(is_unacknowledged)
+    }
+
+    /// Ends the drains of agents that run no tasks any more.
     pub(super) fn finish_drains(&mut self, effects: &mut Vec<Effect>) {
-        for agent_id in self.agents.take_changed_drains() {
-            let Some(drain) = self.agents.get(&agent_id).and_then(Agent::drain_to_finish) else { continue };
+        let abandoned = self.agents.draining().filter(|(_, agent)| self.awaits_only_absent_schedulers(agent));
+        let abandoned = Vec::from_iter(abandoned.map(|(id, _)| id.clone()));
+        let mut finished = self.agents.take_changed_drains();
+        finished.retain(|id| self.agents.get(id).and_then(Agent::drain_to_finish).is_some());
+        finished.extend(abandoned);
+        for agent_id in finished {
+            let Some(drain) = open_drain(self.agents.deactivation(&agent_id)) else { continue };
             let Some(agent) = self.agents.get_mut(&agent_id) else { continue };
             if drain.mark_gone {
                 agent.removal_proposed = true;

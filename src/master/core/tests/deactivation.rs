@@ -252,3 +252,17 @@ fn an_agent_that_waits_for_its_services_gets_no_order_until_they_have_moved() {
     assert_eq!(drain(&mut env, &agent.id, None, false), Ok(()));
     ordered(&mut env, agent.link);
 }
+
+#[test]
+fn a_disconnected_scheduler_delays_only_a_drain_that_removes_the_agent() {
+    for (mark_gone, expected) in [(false, DrainState::Drained), (true, DrainState::Draining)] {
+        let mut env = env(VERSION);
+        let info = v1::FrameworkInfo { failover_timeout: Some(3_600.0), ..framework_info(&[]) };
+        let (scheduler, agent) = env.running(&info, "t");
+        drain(&mut env, &agent.id, None, mark_gone).expect("the agent is known");
+        env.handle(Input::Disconnected { conn: scheduler.conn });
+        assert_eq!(drain_state(&env), Some(DrainState::Draining), "its task is still running");
+        env.status(&agent, &scheduler.id, "t", State::TaskKilled);
+        assert_eq!(drain_state(&env), Some(expected));
+    }
+}
