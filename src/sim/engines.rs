@@ -7,6 +7,9 @@
 //! - A stateless service has all its instances again within [`REPLACEMENT_TIME`].
 //! - A container that the agent can still see keeps running, unless an update replaces it.
 //! - After the repair, every service has exactly the desired instances, and no condition remains.
+//!
+//! Each world ends with two situations in which no other node can help: all disks are almost full, and the only node that
+//! a service may use is cut off.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -42,6 +45,10 @@ const LOSS_TIME: Duration = Duration::from_secs(5);
 const STATELESS: [(&str, usize); 2] = [("web", 3), ("worker", 1)];
 /// The services with one instance that writes: to a volume, and to a host path that machines may share.
 const WRITERS: [&str; 2] = ["db", "files"];
+/// The service that is constrained to one host.
+const PINNED: &str = "pinned";
+/// Long enough for the leader to declare a host unreachable.
+const OUTAGE_TIME: Duration = Duration::from_secs(40);
 
 /// How an engine fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,7 +189,47 @@ impl World {
             *counts.entry(fault.name()).or_default() += 1;
             *counts.entry("an update met a faulty engine").or_default() += u64::from(updates);
         }
-        Ok(())
+        self.crash_on_almost_full_disks(pick(rng.bits(), self.agents.len()))?;
+        self.cut_off_pinned_service(pick(rng.bits(), self.agents.len()))
+    }
+
+    /// The containers of a host crash while all nodes report a full disk, although they can still start containers.
+    fn crash_on_almost_full_disks(&mut self, host: usize) -> Result<(), String> {
+        self.note(|| format!("all disks are almost full, and the containers of host {host} crash"));
+        for any in 0..self.agents.len() {
+            self.agent(any, Input::Engine(Conditions::only(Condition::EngineDiskFull, "simulated")));
+        }
+        self.run_checking_writers(SETTLE_TIME)?;
+        for container_id in Vec::from_iter(self.agents[host].machine.running().map(|(id, _)| id.clone())) {
+            let what = ContainerEvent::Exits(Exit::Code(1));
+            self.enqueue(self.now, SimEvent::Container { host, container_id, what });
+        }
+        self.run_checking_writers(REPLACEMENT_TIME)?;
+        self.check_counts()?;
+        (0..self.agents.len()).for_each(|any| self.repair_engine(any));
+        self.run_until_complete()
+    }
+
+    /// A service that only one host may run must survive a network outage of that host.
+    fn cut_off_pinned_service(&mut self, host: usize) -> Result<(), String> {
+        self.note(|| format!("host {host} is cut off"));
+        let mut service = definition(PINNED, 1, 0);
+        service.app["constraints"] = json!([["hostname", "CLUSTER", self.agents[host].machine.hostname()]]);
+        self.begin_release(&ProjectChange::Apply(Apply { services: vec![service], ..Apply::default() }))?;
+        self.run_checking_writers(SETTLE_TIME)?;
+        let pinned =
+            |world: &Self| world.tasks_on(host).into_iter().find(|task| task.as_str().contains(PINNED));
+        let before = pinned(self).ok_or_else(|| self.lack_of(PINNED))?;
+        let others = (0..self.machine_count()).filter(|other| *other != host);
+        self.conditions.cut.extend(Vec::from_iter(others.flat_map(|other| [(host, other), (other, host)])));
+        // A second instance of `files` may start meanwhile, because nothing can stop the first.
+        self.run_until(self.now.after(OUTAGE_TIME))?;
+        self.conditions.cut.clear();
+        self.run_until(self.now.after(REPLACEMENT_TIME))?;
+        if pinned(self).as_ref() == Some(&before) {
+            return Ok(());
+        }
+        Err(format!("{before} was replaced, although no other host could run it"))
     }
 
     /// Runs until the services have been complete at two looks in a row, which a release in progress is not.
@@ -251,11 +298,14 @@ impl World {
         }
     }
 
-    fn check_complete(&self) -> Result<(), String> {
+    fn check_counts(&self) -> Result<(), String> {
         let mut services = STATELESS.into_iter().chain(WRITERS.map(|name| (name, 1)));
-        if let Some((name, _)) = services.find(|(name, instances)| self.count_running(name) != *instances) {
-            return Err(self.lack_of(name));
-        }
+        let wrong = services.find(|(name, instances)| self.count_running(name) != *instances);
+        wrong.map_or(Ok(()), |(name, _)| Err(self.lack_of(name)))
+    }
+
+    fn check_complete(&self) -> Result<(), String> {
+        self.check_counts()?;
         let mut states =
             self.masters.values().filter_map(|slot| slot.process.as_ref()).map(|process| &process.state);
         states.try_for_each(|state| match state.conditions().next() {
