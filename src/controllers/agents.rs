@@ -47,6 +47,20 @@ pub struct Nodes {
     names: BTreeMap<String, String>,
     /// The IDs of the agents that have conditions.
     faulty: BTreeSet<String>,
+    /// As of the last request to move or restore volumes.
+    pub other_tasks: OtherTasks,
+}
+
+/// What the tasks of other frameworks use, by agent ID.
+pub type OtherTasks = BTreeMap<String, OtherUsage>;
+
+/// What the tasks of other frameworks use on one agent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OtherUsage {
+    /// Thousandths of a CPU.
+    pub milli_cpus: i64,
+    /// Thousandths of a MiB.
+    pub milli_mem: i64,
 }
 
 impl KnownAgent {

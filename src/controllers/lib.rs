@@ -21,7 +21,7 @@ mod replicas;
 mod tests;
 mod view;
 
-pub use agents::{AgentAvailability, KnownAgent, Nodes};
+pub use agents::{AgentAvailability, KnownAgent, Nodes, OtherTasks, OtherUsage};
 pub use command::{Command, Context, Eviction, EvictionCause, RollbackInputs};
 pub use instances::{EndedInstance, Health, InstanceView, describe};
 pub use jobs::Jobs;

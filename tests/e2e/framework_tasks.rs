@@ -14,20 +14,24 @@ use crate::browser::Browser;
 use crate::engine::{ContainerCleanup, Image};
 use crate::support::{DEADLINE, Dev, Foreground, lines_of, program, wait_for};
 
-struct BatchJob {
+pub(crate) struct BatchJob {
     framework: Framework,
     runtime: Runtime,
 }
 
 impl BatchJob {
     fn subscribe(dev: &Dev, name: &str) -> Self {
+        Self::at(&dev.master(), name)
+    }
+
+    pub(crate) fn at(master: &str, name: &str) -> Self {
         let (runtime, info) = (
             Runtime::new().expect("a runtime"),
             v1::FrameworkInfo { name: name.to_owned(), ..Default::default() },
         );
         let subscribing = async {
             Framework::subscribe(
-                Arc::new(HttpScheduler::new(HttpClient::new(&dev.master(), DEADLINE).expect("an address"))),
+                Arc::new(HttpScheduler::new(HttpClient::new(master, DEADLINE).expect("an address"))),
                 info,
             )
             .await
@@ -52,6 +56,30 @@ impl BatchJob {
             let mut task: v1::TaskInfo = json::from_slice(task.to_string().as_bytes()).expect("a task");
             task.resources = vec![scalar_resource("cpus", 0.1), scalar_resource("mem", 32.0)];
             self.framework.launch(&offer, vec![task], Some(v1::Filters { refuse_seconds: Some(refuse_seconds) })).await.expect("launched");
+        });
+        self
+    }
+
+    /// Launches a task with all free CPUs on this many agents.
+    pub(crate) fn fill_agents(mut self, count: usize) -> Self {
+        self.runtime.block_on(async {
+            let mut filled = 0;
+            while filled < count {
+                let offers = self.framework.next_event().await.expect("an event").offers;
+                for offer in offers.into_iter().flat_map(|all| all.offers) {
+                    let cpus = offer.resources.iter().filter(|one| one.name == "cpus").filter_map(|one| one.scalar);
+                    let cpus = scalar_resource("cpus", cpus.map(|amount| amount.value).sum());
+                    let task = json!({
+                        "name": "filler", "task_id": { "value": filled.to_string() },
+                        "agent_id": { "value": offer.agent_id.value }, "command": { "value": "exec sleep 1000" },
+                    });
+                    let mut task: v1::TaskInfo = json::from_slice(task.to_string().as_bytes()).expect("a task");
+                    task.resources = vec![cpus, scalar_resource("mem", 32.0)];
+                    let filters = v1::Filters { refuse_seconds: Some(3_600.0) };
+                    self.framework.launch(&offer, vec![task], Some(filters)).await.expect("launched");
+                    filled += 1;
+                }
+            }
         });
         self
     }

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::framework_tasks::BatchJob;
 use crate::harness::needs::is_root;
 use crate::masters::get;
 use crate::nodes::{Node, cli, command, masters_of, token, wait_leader, wait_voters};
@@ -245,6 +246,21 @@ fn a_full_disk_at_the_target_ends_the_move_and_leaves_the_service_alone() {
     cluster.run(&["volume", "move", &cluster.volume, "--to", "two"]);
     cluster.wait_for_counting_on(1);
     cluster.assert_no_number_repeats();
+}
+
+#[test]
+fn a_move_to_a_node_that_another_framework_fills_is_rejected_before_the_service_stops() {
+    let cluster = CountingCluster::start();
+    let leader = wait_leader(&cluster.nodes, &[0, 1, 2]);
+    let _job = BatchJob::at(&cluster.nodes[leader].master(), "greedy").fill_agents(3);
+    let said = wait_for("the tasks", || {
+        let (is_accepted, said) =
+            cli(cluster.desk(), &["volume", "move", &cluster.volume, "--to", "two", "--dry-run"]);
+        (!is_accepted).then_some(said)
+    });
+    assert!(said.contains("two does not have enough free CPUs"), "{said}");
+    cluster.refusal(&["volume", "move", &cluster.volume, "--to", "two"]);
+    cluster.wait_for_counting_on(0);
 }
 
 #[test]

@@ -151,6 +151,20 @@ pub(crate) fn machine_loads(view: &dyn ClusterView) -> Loads {
     loads
 }
 
+/// Like [`machine_loads`], but includes the tasks of other frameworks. A service that moves with its volume stops first,
+/// and can then start nowhere else.
+pub(super) fn loads_for_volumes(view: &dyn ClusterView) -> Loads {
+    let mut loads = machine_loads(view);
+    for (agent_id, other) in &view.nodes().other_tasks {
+        let Some(load) = loads.get_mut(agent_id) else { continue };
+        for (usage, milli) in [(&mut load.cpus, other.milli_cpus), (&mut load.memory, other.milli_mem)] {
+            usage.used = usage.used.saturating_add(milli);
+            usage.reserved = usage.reserved.saturating_add(milli);
+        }
+    }
+    loads
+}
+
 /// Why an agent could not run one more instance of an app. `others` are the app's instances that stay, and `load` is that
 /// of the agent with the new one.
 pub(crate) fn room_refusal(

@@ -19,7 +19,7 @@ use mesita_state::Instance;
 
 use super::copies::{enforces_copies, is_same_place};
 use super::holds::{copy_problem, snapshot_wait};
-use super::machines::{Loads, agent_machine, agent_named, machine_loads, room_refusal};
+use super::machines::{Loads, agent_machine, agent_named, loads_for_volumes, room_refusal};
 use super::transfer_plan::readable_machine;
 use super::volume_groups::{
     Grouping, VolumeGroup, group_problem, host_path_problem, is_abandoned_volume, place_group_among,
@@ -131,7 +131,7 @@ pub(super) fn migration_steps(
     to.retain(|agent| agent.is_ready());
     let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
     let mut steps = Vec::new();
-    let mut loads = machine_loads(view);
+    let mut loads = loads_for_volumes(view);
     let mut drained = Vec::new();
     for app in view.apps() {
         let present = view.statuses(app.id()).filter(|status| {

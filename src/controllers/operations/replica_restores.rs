@@ -15,7 +15,7 @@ use mesita_definitions::AppSpec;
 
 use super::backups::last_backup;
 use super::contention::replaceable_group;
-use super::machines::machine_loads;
+use super::machines::loads_for_volumes;
 use super::recovery_plan::is_volume_lost;
 use super::transfer_plan::{
     archive_to_restore, check_origin, known_backup, plan_restore, plan_transfer, refused,
@@ -100,7 +100,7 @@ fn plan_replica_restores(
                 group.services.iter().any(|id| other_volumes(view, id, &group.volumes).count() > 0);
             // Without a free machine that fits, replicas share one.
             if !has_other_volumes
-                && let Ok(machine) = place_group_among(view, &group, &free, &mut machine_loads(view))
+                && let Ok(machine) = place_group_among(view, &group, &free, &mut loads_for_volumes(view))
             {
                 transfer = plan_restore(
                     view,

@@ -22,7 +22,7 @@ use super::copies::is_released_on;
 use super::copy_advice::loss_advice;
 use super::copy_plan::{plan_choice, plan_removal};
 use super::holds::{copy_problem, snapshot_wait};
-use super::machines::{agent_named, machine_loads};
+use super::machines::{agent_named, loads_for_volumes};
 use super::records::RecordsDraft;
 use super::replica_restores::peer_warning;
 use super::reservations::reservation_of;
@@ -367,7 +367,7 @@ fn check_target(
             to.name
         )));
     }
-    place_group(view, group, agent, &mut machine_loads(view))
+    place_group(view, group, agent, &mut loads_for_volumes(view))
         .or_else(|problem| refused(format!("cannot place {name} on {} because {problem}", to.name)))
 }
 
@@ -388,7 +388,7 @@ pub(super) fn replacement_target(
         agent_named(view, &machine.agent_id)?
     } else {
         let agents: Vec<&KnownAgent> = view.nodes().ready().collect();
-        match place_group_among(view, group, &agents, &mut machine_loads(view)) {
+        match place_group_among(view, group, &agents, &mut loads_for_volumes(view)) {
             Ok(machine) => agent_named(view, &machine.agent_id)?,
             Err(problem) => return refused(format!("cannot place the data on any node: {problem}")),
         }

@@ -105,6 +105,11 @@ impl Services {
         );
     }
 
+    /// Tells the framework what the tasks of other frameworks use, so that it moves no volume to a node that they fill.
+    pub fn set_other_tasks(&mut self, usage: mesita_controllers::OtherTasks) {
+        self.nodes.other_tasks = usage;
+    }
+
     /// Names the nodes that an app does not use, because their processors cannot run its image.
     #[must_use]
     pub fn platform_note(&self, id: &str) -> Option<String> {

@@ -67,6 +67,8 @@ pub(super) enum LoopRequest {
     Metrics { answer: AnswerSender<MarathonMetrics> },
     /// Prometheus reads the metrics of services.
     ServiceMetrics { answer: AnswerSender<ServiceMetrics> },
+    /// What other frameworks use, for the request that follows.
+    OtherTasks { usage: mesita_controllers::OtherTasks, answer: AnswerSender<()> },
 }
 
 /// The directory waits for changes in the readiness of tasks.
@@ -221,6 +223,7 @@ impl LeaderComponent for ServiceLoop {
             LoopRequest::ReadEvents { answer, .. } => drop(answer.send(Err(refusal))),
             LoopRequest::Metrics { answer } => drop(answer.send(Err(refusal))),
             LoopRequest::ServiceMetrics { answer } => drop(answer.send(Err(refusal))),
+            LoopRequest::OtherTasks { answer, .. } => drop(answer.send(Err(refusal))),
         }
     }
 }
@@ -368,6 +371,10 @@ impl ServiceLoop {
             }
             LoopRequest::Metrics { answer } => drop(answer.send(Ok(self.metrics(term)))),
             LoopRequest::ServiceMetrics { answer } => drop(answer.send(Ok(term.core.service_metrics()))),
+            LoopRequest::OtherTasks { usage, answer } => {
+                term.core.set_other_tasks(usage);
+                drop(answer.send(Ok(())));
+            }
         }
     }
 

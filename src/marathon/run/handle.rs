@@ -309,6 +309,14 @@ impl Handle {
         if let Request::Projects(request) = request {
             return Box::pin(self.answer_for_project(request, origin, is_confined)).await;
         }
+        if let Request::Operations(
+            OperationRequest::Begin { .. } | OperationRequest::Migrate(_) | OperationRequest::Rebalance(_),
+        ) = request
+        {
+            let usage = super::other_tasks::look_up(self.operator.as_ref(), &self.registry.view()).await;
+            let usage = usage.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
+            self.ask(|answer| LoopRequest::OtherTasks { usage, answer }).await?;
+        }
         let is_plan =
             matches!(request, Request::Operations(OperationRequest::Migrate(MigrationRequest::Plan(_))));
         let paths = RealPaths::default();

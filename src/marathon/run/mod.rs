@@ -6,6 +6,7 @@ mod estimates;
 mod event_loop;
 mod handle;
 mod machine_ports;
+mod other_tasks;
 mod password_files;
 mod previews;
 mod prober;

@@ -1,0 +1,32 @@
+//! Asks the master how much the tasks of other frameworks use on each agent. Offers cannot show that a machine is full.
+
+use mesita_api::ApiError;
+use mesita_api::interfaces::OperatorApi;
+use mesita_api::resources::Resources;
+use mesita_api::tasks::is_terminal;
+use mesita_api::v1::master;
+use mesita_controllers::OtherTasks;
+use mesita_registry::core::State;
+
+pub(super) async fn look_up(operator: &dyn OperatorApi, state: &State) -> Result<OtherTasks, ApiError> {
+    let own = state.service().framework_id();
+    let mut usage = OtherTasks::new();
+    if state.frameworks().all(|(id, _)| Some(id.as_str()) == own) {
+        return Ok(usage);
+    }
+    let mut call = master::Call::default();
+    call.set_type(master::call::Type::GetTasks);
+    let tasks =
+        operator.call(call, None).await?.and_then(|response| response.get_tasks).unwrap_or_default().tasks;
+    for task in tasks
+        .iter()
+        .filter(|task| Some(task.framework_id.value.as_str()) != own && !is_terminal(task.state()))
+    {
+        // The master has validated these.
+        let resources = Resources::from_wire(&task.resources).unwrap_or_default();
+        let used = usage.entry(task.agent_id.value.clone()).or_default();
+        used.milli_cpus += resources.milli("cpus");
+        used.milli_mem += resources.milli("mem");
+    }
+    Ok(usage)
+}
