@@ -73,12 +73,6 @@ impl Condition {
         }
     }
 
-    /// Whether a disk is full or almost full.
-    #[must_use]
-    pub fn is_disk_shortage(self) -> bool {
-        matches!(self, Self::EngineDiskFull | Self::DataDiskFull)
-    }
-
     /// Whether the engine cannot start, stop or inspect containers.
     #[must_use]
     pub fn is_engine_outage(self) -> bool {

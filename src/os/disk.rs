@@ -23,6 +23,14 @@ pub fn space(path: &Path) -> Option<Space> {
     Some(Space { free: bytes(stat.blocks_available(), size), total: bytes(stat.blocks(), size) })
 }
 
+/// Like [`space`], but if this process is root, the free space includes what ext4 reserves for root.
+#[must_use]
+pub fn own_space(path: &Path) -> Option<Space> {
+    let space = space(path)?;
+    let reserve = if nix::unistd::geteuid().is_root() { super::system::files::root_reserve(path) } else { 0 };
+    Some(Space { free: space.free.saturating_add(reserve), ..space })
+}
+
 /// With fewer free inodes than this, a disk counts as full. One image can have thousands of files.
 const MIN_FREE_INODES: u64 = 1_000;
 /// On a small disk, that minimum is at most one part in this many.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use mesita_base::host::{MIN_FREE_BYTES, min_free_bytes};
-use mesita_os::disk::{Space, allocate, lacks_inodes, space};
+use mesita_os::disk::{Space, allocate, lacks_inodes, own_space, space};
 use mesita_os::files::create_private;
 
 use super::Faults;
@@ -126,7 +126,7 @@ impl DiskSpace {
     /// Creates the ballast file if there is room for it, and removes it if hardly any space is left. Only the process
     /// that owns the directory may call this.
     pub(super) fn prepare(&self) {
-        if let Some(space) = space(&self.directory)
+        if let Some(space) = own_space(&self.directory)
             && let Err(error) = self.adjust_ballast(space)
         {
             let directory = self.directory.display();
@@ -174,7 +174,7 @@ impl DiskSpace {
     /// again, unless a write has found the disk full.
     #[must_use]
     pub fn shortage(&self) -> Option<Shortage> {
-        let space = space(&self.directory)?;
+        let space = own_space(&self.directory)?;
         let has_ballast = self.has_ballast.load(Ordering::Relaxed);
         let was_short = self.was_short.load(Ordering::Relaxed);
         let wanted = wanted(space, was_short, has_ballast);

@@ -1,7 +1,7 @@
 //! Applies node conditions to services.
 //!
 //! - An instance is not placed on a node whose conditions would prevent it from starting. A service that has run before
-//!   and has no other node still restarts despite a disk condition, which begins while some space is left.
+//!   and has no other node still restarts if Docker's disk is almost full.
 //! - During a Docker outage on a node, instances that are starting or cannot be observed are replaced elsewhere. An
 //!   instance with data on the node is never replaced, because it may still be writing.
 //! - An update does not stop an old instance while conditions prevent the new one from starting.
@@ -51,7 +51,7 @@ impl Services {
 
     fn launch_obstacle(&self, agent: &KnownAgent, app: &AppSpec) -> Option<Condition> {
         let condition = obstacle(agent, app)?;
-        let is_only_disk = agent.conditions.present.keys().all(|one| one.is_disk_shortage());
+        let is_only_disk = agent.conditions.present.keys().all(|one| *one == Condition::EngineDiskFull);
         let is_restart = self.unstarted(app.id()).is_none();
         let has_no_other_node =
             || app.is_global || keeps_data_in_one_place(app) || !self.has_ready_node_for(app);

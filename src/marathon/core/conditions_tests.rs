@@ -206,7 +206,7 @@ fn a_crashed_service_restarts_on_an_almost_full_disk_only_if_no_other_node_can_t
     assert_eq!(crash(&mut nodes).len(), 1);
     assert_ne!(nodes.hosts("/web"), first);
 
-    ["a", "b", "c"].into_iter().for_each(|host| nodes.set_condition(host, Condition::DataDiskFull));
+    ["a", "b", "c"].into_iter().for_each(|host| nodes.set_condition(host, Condition::EngineDiskFull));
     assert_eq!(crash(&mut nodes).len(), 1);
     nodes.script.put(&[database(&json!({}))]);
     assert_eq!(nodes.start_all(), [""; 0], "new work waits");

@@ -104,3 +104,16 @@ pub(crate) fn switch_to(account: Account) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// The free bytes that only root can use. Other file systems than ext4 report unusable space in the same way.
+pub(crate) fn root_reserve(path: &std::path::Path) -> u64 {
+    use nix::sys::statfs::{EXT4_SUPER_MAGIC, statfs};
+
+    /// ext4 keeps up to 4,096 blocks for itself.
+    const INTERNAL_BLOCKS: u64 = 4_096;
+    let Some(stat) = statfs(path).ok().filter(|stat| stat.filesystem_type() == EXT4_SUPER_MAGIC) else {
+        return 0;
+    };
+    let blocks = stat.blocks_free().saturating_sub(stat.blocks_available() + INTERNAL_BLOCKS);
+    blocks.saturating_mul(u64::try_from(stat.block_size()).unwrap_or(0))
+}

@@ -77,6 +77,11 @@ pub(crate) fn switch_to(_account: Account) -> io::Result<()> {
     Err(needs_linux("accessing files as another user", "omit `user`"))
 }
 
+/// The free bytes that only root can use.
+pub(crate) const fn root_reserve(_path: &std::path::Path) -> u64 {
+    0
+}
+
 #[cfg(test)]
 mod tests {
     use crate::as_user::with_rights_of;

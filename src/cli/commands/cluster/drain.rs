@@ -32,7 +32,7 @@ use crate::output::{Printer, Report};
 pub(crate) struct DrainArgs {
     /// Node name or ID, as shown by `mesita cluster status`.
     pub(crate) node: String,
-    /// Wait until the node has no tasks and the services that moved are healthy.
+    /// Wait until the node has no tasks and each service that moved has a healthy instance.
     #[arg(long)]
     pub(crate) wait: bool,
     /// Return as soon as the drain has started. This is the default.
