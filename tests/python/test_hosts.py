@@ -1,5 +1,6 @@
 """Tests virtual hosts through the Python package, without Docker. tests/e2e/languages.rs runs them."""
 
+import multiprocessing
 import os
 import re
 import select
@@ -271,6 +272,26 @@ def test_a_crash_that_the_test_has_not_noticed_fails_the_cluster():
         cluster.hosts.spawn("sh", ["-c", "exit 4"], name="db")
         wait_until(lambda: "db-1 exited with code 4" in cluster.hosts.report())
     cluster.close()
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_worker_neither_uses_the_cluster_nor_keeps_it_running():
+    def work():
+        with pytest.raises(mesita.Error, match="a forked process cannot use") as raised:
+            cluster.hosts.heal()
+        theirs.send(raised.typename)
+        # It ends by itself only if closing the cluster waits for it.
+        theirs.poll(DEADLINE)
+
+    ours, theirs = multiprocessing.Pipe()
+    worker = multiprocessing.get_context("fork").Process(target=work, daemon=True)
+    with mesita.Cluster(virtual_hosts=True) as cluster:
+        worker.start()
+        assert ours.poll(DEADLINE) and ours.recv() == "Error"
+        cluster.hosts.heal()
+    assert worker.is_alive()
+    ours.send("stop")
+    worker.join()
 
 
 FAILING_TESTS = """

@@ -28,7 +28,8 @@ pub(super) fn move_to_domain(
         ));
     };
     let new_hosts = new_hosts(&originals, name, domain);
-    let (original, settings) = (project.clone(), &mut settings.clone());
+    let original = project.clone();
+    let settings = &mut settings.clone();
     address_auth_by_name(&mut settings.protection, &original);
     let auth_url = settings.protection.forward_auth.as_ref().and_then(|auth| Url::parse(&auth.address));
     for (service, definition) in &mut project.services {

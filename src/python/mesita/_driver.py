@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sysconfig
 import threading
+import weakref
 from concurrent.futures import Future
 from typing import Any
 
@@ -21,6 +22,7 @@ __tracebackhide__ = True
 # The same number as in the program. A change of a request or a reply increases it.
 PROTOCOL = 3
 _ENDED = "the cluster has stopped; if you did not close it, see its standard error for details"
+_FORKED = "a forked process cannot use its parent's cluster; pass addresses to it instead of mesita's objects"
 
 
 def find_program() -> str:
@@ -48,6 +50,7 @@ class Driver:
         self._numbers = itertools.count(1)
         self._waiting: dict[int, Future[Any]] = {}
         self._has_ended = False
+        self._owner = os.getpid()
         arguments = [program, "with", f"--driver={PROTOCOL}", f"--agents={agents}"]
         environment = dict(os.environ)
         if virtual_hosts:
@@ -63,6 +66,7 @@ class Driver:
             raise Error(f"cannot run {program}: {error}") from error
         assert self._process.stdin is not None and self._process.stdout is not None
         self._requests, self._replies = self._process.stdin, self._process.stdout
+        _DRIVERS.add(self)
         ready = json.loads(self._replies.readline() or '{"error": "see its standard error for details"}')
         if "error" in ready:
             self._replies.close()
@@ -72,6 +76,8 @@ class Driver:
 
     def call(self, method: str, **arguments: object) -> Any:
         """Send a request and wait for its result. The driver process enforces a timeout for each request."""
+        if os.getpid() != self._owner:
+            raise Error(_FORKED)
         reply: Future[Any] = Future()
         with self._lock:
             if self._has_ended:
@@ -98,6 +104,12 @@ class Driver:
             self._requests.close()
         return self._process.wait()
 
+    def detach(self) -> None:
+        """Give up the driver's input in a forked process, which would otherwise keep the driver from exiting."""
+        if not self._requests.closed:
+            with open(os.devnull, "wb") as nowhere:
+                os.dup2(nowhere.fileno(), self._requests.fileno(), inheritable=False)
+
     def _read_replies(self) -> None:
         try:
             with self._replies:
@@ -110,3 +122,12 @@ class Driver:
                 self._has_ended = True
                 for reply in self._waiting.values():
                     reply.set_result(None)
+
+
+def _detach_all() -> None:
+    for driver in _DRIVERS:
+        driver.detach()
+
+
+_DRIVERS: weakref.WeakSet[Driver] = weakref.WeakSet()
+os.register_at_fork(after_in_child=_detach_all)

@@ -16,7 +16,8 @@ const SIZE_OPTION: &str = "max-size";
 /// Completes what a task's `log-driver` and `log-opt` parameters request.
 pub(in crate::containerizer) fn choose(requested: Option<HostConfigLogConfig>) -> HostConfigLogConfig {
     let requested = requested.unwrap_or_default();
-    let (driver, mut options) = (requested.typ.as_deref(), requested.config.unwrap_or_default());
+    let driver = requested.typ.as_deref();
+    let mut options = requested.config.unwrap_or_default();
     let wanted_bytes = options.get(SIZE_OPTION).and_then(|size| parse_bytes(size));
     let file_bytes = wanted_bytes.map_or(DEFAULT_FILE_BYTES, |bytes| bytes.max(MIN_FILE_BYTES));
     let limits = [
