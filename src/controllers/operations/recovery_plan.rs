@@ -164,6 +164,8 @@ fn choose_backups<'a>(
         match recovery_backup(view, name) {
             Some(backup) => {
                 plan.warnings.extend(given_up_warning(view, name, backup));
+                plan.warnings
+                    .extend(unrecorded_backups_warning(name, backup).filter(|_| !record.awaited.is_empty()));
                 chosen.push((vec![name.clone()], backup));
             }
             None if is_unnamed(view, name) && last_backup(view, name).is_none() => {
@@ -187,6 +189,17 @@ fn choose_backups<'a>(
         return vec![(names, first)];
     }
     chosen
+}
+
+/// For a cluster that was restored from an earlier state, which lacks the backups that were made after it. A restore from a
+/// bucket finds those that are in that bucket, but a repository may be elsewhere.
+fn unrecorded_backups_warning(name: &str, backup: &Backup) -> Option<String> {
+    let repository = backup.file.snapshot()?.repository;
+    Some(format!(
+        "the restored cluster has no record of any backup of {name} that is newer than its own state; to restore \
+         the repository's latest snapshot instead of backup {}, run `mesita volume restore {name} --from {}{repository}`",
+        backup.number, backup.file.store
+    ))
 }
 
 /// Whether a volume belongs to one instance, whose successor on another machine gets an empty one.
