@@ -21,21 +21,15 @@ pub(crate) struct BatchJob {
 
 impl BatchJob {
     fn subscribe(dev: &Dev, name: &str) -> Self {
-        Self::at(&dev.master(), name)
+        Self::through(HttpClient::new(&dev.master(), DEADLINE).expect("an address"), name)
     }
 
-    pub(crate) fn at(master: &str, name: &str) -> Self {
+    pub(crate) fn through(client: HttpClient, name: &str) -> Self {
         let (runtime, info) = (
             Runtime::new().expect("a runtime"),
             v1::FrameworkInfo { name: name.to_owned(), ..Default::default() },
         );
-        let subscribing = async {
-            Framework::subscribe(
-                Arc::new(HttpScheduler::new(HttpClient::new(master, DEADLINE).expect("an address"))),
-                info,
-            )
-            .await
-        };
+        let subscribing = async { Framework::subscribe(Arc::new(HttpScheduler::new(client)), info).await };
         Self { framework: runtime.block_on(subscribing).expect("subscribed"), runtime }
     }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use mesita::client::http::{HttpClient, Token};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -11,8 +12,9 @@ use crate::framework_tasks::BatchJob;
 use crate::harness::needs::is_root;
 use crate::masters::get;
 use crate::nodes::{Node, cli, command, masters_of, token, wait_leader, wait_voters};
+use crate::remote::admin_token;
 use crate::seaweed::{LOGIN, Seaweed};
-use crate::support::{Dev, program, wait_for};
+use crate::support::{DEADLINE, Dev, program, wait_for};
 
 const NAMES: [&str; 3] = ["one", "two", "three"];
 const ZONES: [&str; 3] = ["zone:east", "zone:east", "zone:west"];
@@ -252,7 +254,9 @@ fn a_full_disk_at_the_target_ends_the_move_and_leaves_the_service_alone() {
 fn a_move_to_a_node_that_another_framework_fills_is_rejected_before_the_service_stops() {
     let cluster = CountingCluster::start();
     let leader = wait_leader(&cluster.nodes, &[0, 1, 2]);
-    let _job = BatchJob::at(&cluster.nodes[leader].master(), "greedy").fill_agents(3);
+    let client = HttpClient::new(&cluster.nodes[leader].master(), DEADLINE).expect("an address");
+    let client = client.with_token(Token::given(admin_token(&cluster.nodes[leader])));
+    let _job = BatchJob::through(client, "greedy").fill_agents(3);
     let said = wait_for("the tasks", || {
         let (is_accepted, said) =
             cli(cluster.desk(), &["volume", "move", &cluster.volume, "--to", "two", "--dry-run"]);

@@ -48,7 +48,7 @@ fn assert_says((code, said): (i32, String), is_success: bool, text: &str) {
     assert!((code == 0) == is_success && said.contains(text), "exit code {code}: {said}");
 }
 
-fn admin_token(node: &Node) -> String {
+pub(crate) fn admin_token(node: &Node) -> String {
     let (is_created, said) = cli(node, &["cluster", "token", "create", "laptop", "--admin", "--json"]);
     assert!(is_created, "{said}");
     let mut documents = serde_json::Deserializer::from_str(&said).into_iter::<serde_json::Value>();
