@@ -156,6 +156,7 @@ impl Services {
         self.skip_needless_rotation(id);
         self.release_unneeded(id, effects);
         self.acknowledge_recorded_ends(id, effects);
+        self.review_pinned_losses(id);
         self.check_timeouts(id, now, effects);
         let next_image_load = self.request_image_loads(id, now.mono, effects);
         let room_search_end = self.search_room_without_offers(id, now);

@@ -172,7 +172,7 @@ impl Services {
         }
         if has_changed {
             self.place_again();
-            self.review_pinned_losses();
+            self.dirty_apps.extend(self.pinned_losses.iter().cloned());
         }
     }
 

@@ -104,7 +104,9 @@ impl Services {
     /// Whether constraints rule out every other node. Giving the instance up would then only restart it when its node
     /// returns, although it may have been running all along.
     fn is_pinned(&self, instance: &Instance) -> bool {
-        let app = self.app(&instance.app_id).filter(|app| has_default_strategy(app) && !app.is_global);
+        let app = self
+            .app(&instance.app_id)
+            .filter(|app| has_default_strategy(app) && !app.is_global && app.instances() > 0);
         let Some(app) = app.filter(|app| !app.constraints.is_empty() && self.nodes.have_names()) else {
             return false;
         };
@@ -114,21 +116,20 @@ impl Services {
             && others.all(|agent| refusal(app, &agent.info, &[], &[]).is_some())
     }
 
-    /// Gives up the unreachable instances that waited only for lack of another node, if there is one now.
-    pub(super) fn review_pinned_losses(&mut self) {
-        for id in std::mem::take(&mut self.pinned_losses) {
-            let lost = self.instances_of(&id).filter(|(_, status)| status.unreachable.is_some());
-            for instance in Vec::from_iter(lost.map(|(instance, _)| Arc::clone(instance))) {
-                if self.is_pinned(&instance) {
-                    self.pinned_losses.insert(id.clone());
-                } else if self.limits(&instance).is_some_and(|(_, expunge)| expunge.is_zero())
-                    && let Some(deadlines) =
-                        self.status_mut(&instance).and_then(|one| one.unreachable.as_mut())
-                {
-                    deadlines.inactive_at = Some(Mono::default());
-                    deadlines.expunge_at = Some(Mono::default());
-                    self.mark_dirty(&id);
-                }
+    /// Gives up the unreachable instances of an app that waited only for lack of another node, if that no longer applies.
+    pub(super) fn review_pinned_losses(&mut self, id: &str) {
+        if !self.pinned_losses.remove(id) {
+            return;
+        }
+        let lost = self.instances_of(id).filter(|(_, status)| status.unreachable.is_some());
+        for instance in Vec::from_iter(lost.map(|(instance, _)| Arc::clone(instance))) {
+            if self.is_pinned(&instance) {
+                self.pinned_losses.insert(id.to_owned());
+            } else if self.limits(&instance).is_some_and(|(_, expunge)| expunge.is_zero())
+                && let Some(deadlines) = self.status_mut(&instance).and_then(|one| one.unreachable.as_mut())
+            {
+                deadlines.inactive_at = Some(Mono::default());
+                deadlines.expunge_at = Some(Mono::default());
             }
         }
     }

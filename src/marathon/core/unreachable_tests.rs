@@ -120,9 +120,15 @@ fn such_a_task_is_replaced_when_a_suitable_node_joins() {
 }
 
 #[test]
-fn such_a_task_is_replaced_when_its_constraint_is_removed() {
-    let (mut nodes, tasks) = pinned_and_cut_off();
-    nodes.script.put(&[app("/web", 1, json!({ "constraints": [] }))]);
-    assert_eq!(nodes.start_all().len(), 1);
-    assert_eq!(nodes.script.take_kills(), tasks);
+fn such_a_task_is_given_up_when_its_service_is_moved_or_stopped() {
+    for (changed, count) in
+        [(app("/web", 1, json!({ "constraints": [] })), 1), (app("/web", 0, json!({})), 0)]
+    {
+        let (mut nodes, lost) = pinned_and_cut_off();
+        nodes.script.put(&[changed]);
+        nodes.script.commit();
+        nodes.start_all();
+        let tasks = nodes.script.tasks_of("/web");
+        assert!(tasks.len() == count && !tasks.contains(&lost[0]), "{tasks:?}");
+    }
 }
