@@ -32,6 +32,7 @@ check ci 'root docker' .ci/run
 check readme 'root docker curl' scripts/checks/check-readme.sh
 check bench-lints '' "cargo clippy --locked --keep-going --bench '*'"
 check rustdoc '' 'cargo doc --no-deps --locked'
+check outside-crate 'root docker' 'scripts/run_table.py --make-images; scripts/checks/outside-crate.sh'
 check feature-none '' 'cargo test --locked --manifest-path examples/batch/Cargo.toml --target-dir target'
 for feature in compose dns docker tls; do
     check "feature-$feature" '' "cargo check --locked -p mesita --no-default-features --features $feature"

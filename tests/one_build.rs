@@ -1,8 +1,19 @@
 //! Tests that `cargo run`, `cargo test` and `cargo test -p CRATE` share a single build. `src/testing/features` explains
-//! how.
+//! how. Also tests what a project compiles if it depends on the library.
 
 use std::collections::BTreeSet;
 use std::process::Command;
+
+/// Features that change what the user's own code does, by their crates.
+const INTRUSIVE_FEATURES: [(&str, &[&str]); 7] = [
+    ("serde_json", &["preserve_order", "float_roundtrip", "arbitrary_precision", "unbounded_depth"]),
+    ("rustls", &["ring", "aws_lc_rs", "custom-provider", "fips", "prefer-post-quantum"]),
+    ("toml", &["preserve_order"]),
+    ("log", &["max_level_", "release_max_level_"]),
+    ("tracing", &["max_level_", "release_max_level_", "log"]),
+    ("flate2", &["zlib"]),
+    ("mimalloc", &["override"]),
+];
 
 /// The packages of a build, each as "NAME VERSION [FEATURES]". One that build scripts use with other features than the
 /// program appears twice.
@@ -16,6 +27,33 @@ fn packages(arguments: &[&str]) -> BTreeSet<String> {
         .filter(|line| !line.is_empty())
         .map(|line| line.trim_end_matches(" (*)").to_owned())
         .collect()
+}
+
+/// The packages that the library adds to a project's build, with the feature that Compose tests need.
+fn packages_of_library() -> BTreeSet<String> {
+    packages(&["--edges=normal", "-p", "mesita", "--no-default-features", "--features=compose"])
+}
+
+#[test]
+fn the_library_enables_no_feature_that_changes_the_code_of_its_user() {
+    let packages = packages_of_library();
+    assert!(packages.iter().any(|package| package.starts_with("rustls ")), "{packages:?}");
+    for (name, intrusive) in INTRUSIVE_FEATURES {
+        for package in packages.iter().filter(|package| package.split(' ').next() == Some(name)) {
+            let (_, features) = package.rsplit_once('[').expect("a list of features");
+            let is_intrusive = |feature: &str| intrusive.iter().any(|start| feature.starts_with(start));
+            assert!(!features.split(',').any(is_intrusive), "{package}");
+        }
+    }
+}
+
+#[test]
+fn the_library_does_not_compile_what_only_servers_need() {
+    let names = String::from_iter(packages_of_library());
+    assert!(names.contains("mesita-testkit "), "{names}");
+    for name in ["mesita-ingress", "mesita-transport", "mesita-volumes"] {
+        assert!(!names.contains(name), "{name} is a dependency");
+    }
 }
 
 #[test]

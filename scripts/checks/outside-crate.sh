@@ -13,5 +13,3 @@ trap 'rm -f tests/outside/Cargo.lock; docker image rm "$OUTSIDE_IMAGE" >/dev/nul
 cp Cargo.lock tests/outside/
 cargo fmt --check --manifest-path tests/outside/Cargo.toml
 cargo test --quiet --manifest-path tests/outside/Cargo.toml
-# Tests of frameworks use the library without any feature, which no other build of CI does.
-cargo check --quiet --locked -p mesita --no-default-features

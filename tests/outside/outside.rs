@@ -10,16 +10,6 @@ use mesita::cluster::{Cluster, Executor, ProjectOptions};
 use mesita::hosts::Program;
 use serde_json::json;
 
-/// Features that change what the user's own code does, by their crates.
-const INTRUSIVE_FEATURES: [(&str, &[&str]); 7] = [
-    ("serde_json", &["preserve_order", "float_roundtrip", "arbitrary_precision", "unbounded_depth"]),
-    ("rustls", &["ring", "aws_lc_rs", "custom-provider", "fips", "prefer-post-quantum"]),
-    ("toml", &["preserve_order"]),
-    ("log", &["max_level_", "release_max_level_"]),
-    ("tracing", &["max_level_", "release_max_level_", "log"]),
-    ("flate2", &["zlib"]),
-    ("mimalloc", &["override"]),
-];
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_CHECKS: usize = 300;
 
@@ -30,33 +20,8 @@ fn output_of(words: &[&str]) -> String {
 }
 
 #[test]
-fn the_library_enables_no_feature_that_changes_the_code_of_its_user() {
+fn the_library_does_not_change_the_order_of_json_keys() {
     assert_eq!(json!({ "b": 1, "a": 1 }).to_string(), r#"{"a":1,"b":1}"#);
-    let tree = output_of(&[
-        env!("CARGO"),
-        "tree",
-        "--offline",
-        "--edges=normal,dev",
-        "--prefix=none",
-        "--format={lib} {f}",
-    ]);
-    assert!(tree.lines().any(|line| line.starts_with("rustls ")), "{tree}");
-    for (name, features) in tree.lines().filter_map(|line| line.split_once(' ')) {
-        let intrusive =
-            INTRUSIVE_FEATURES.iter().filter(|(other, _)| *other == name).flat_map(|(_, all)| *all);
-        for beginning in intrusive {
-            assert!(!features.split(',').any(|feature| feature.starts_with(beginning)), "{name}: {features}");
-        }
-    }
-}
-
-#[test]
-fn the_library_does_not_compile_what_only_servers_need() {
-    let tree = output_of(&[env!("CARGO"), "tree", "--offline", "--edges=normal,dev", "--prefix=none"]);
-    assert!(tree.contains("mesita-testkit "), "{tree}");
-    for name in ["mesita-ingress", "mesita-transport", "mesita-volumes"] {
-        assert!(!tree.contains(name), "{name} is a dependency");
-    }
 }
 
 #[test]
