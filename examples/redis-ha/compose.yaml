@@ -27,7 +27,7 @@ services:
     command: sh /member.sh redis
     x-mesita:
       templates: true
-      primary: {test: "redis-cli role | grep -x master", interval: 1s}
+      primary: {test: "redis-cli role | grep -x master", interval: 1s, timeout: 10s}
     healthcheck: {test: "redis-cli role | grep -Ex 'master|connected'", interval: 2s, start_period: 1m}
     pre_stop:
       - command: sh /member.sh hand-over
