@@ -36,7 +36,7 @@ mod tls {
 
     use super::ServerStream;
     use crate::TlsError;
-    use crate::tls_config::{Authorities, ServerTrust, machine_authorities};
+    use crate::tls_config::{ServerTrust, TrustedCertificates, machine_authorities};
 
     /// Connects an HTTP client through `C`, with TLS if the URL begins with `https://`.
     pub type Connector<C> = hyper_rustls::HttpsConnector<C>;
@@ -46,8 +46,11 @@ mod tls {
     /// # Errors
     /// This machine has no trusted authorities. The text says what to do.
     pub fn connector<C>(inner: C, url: &Uri) -> Result<Connector<C>, TlsError> {
-        let trusted =
-            if url.scheme_str() == Some("https") { machine_authorities()? } else { Authorities::none() };
+        let trusted = if url.scheme_str() == Some("https") {
+            machine_authorities()?
+        } else {
+            TrustedCertificates::none()
+        };
         Ok(Connector::from((inner, config(ServerTrust::Authorities(trusted))?)))
     }
 
@@ -60,7 +63,7 @@ mod tls {
     }
 
     pub(super) async fn connect_trusting(
-        authorities: Authorities,
+        authorities: TrustedCertificates,
         host: &str,
         stream: TcpStream,
     ) -> Result<Box<dyn ServerStream>, TlsError> {
@@ -116,7 +119,7 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::tls::connect_trusting;
-    use crate::tls_config::Authorities;
+    use crate::tls_config::TrustedCertificates;
 
     /// Greets every client over TLS, with a certificate for `marathon.example`. Returns its address and certificate.
     async fn start_server(
@@ -150,13 +153,17 @@ mod tests {
         (address, certificate)
     }
 
-    /// The greeting of a server, for a client that trusts these certificates.
-    async fn greeting(address: &str, trusted: &[&CertificateDer<'static>], host: &str) -> Option<String> {
-        let authorities = Authorities::new(trusted.iter().copied().cloned().collect());
+    /// The greeting of a server or the TLS error, for a client that trusts these certificates.
+    async fn greeting(address: &str, trusted: &[&CertificateDer<'static>], host: &str) -> String {
+        let authorities = TrustedCertificates::new(trusted.iter().copied().cloned().collect());
         let stream = TcpStream::connect(address).await.expect("connected");
-        let (mut stream, mut text) = (connect_trusting(authorities, host, stream).await.ok()?, String::new());
+        let mut stream = match connect_trusting(authorities, host, stream).await {
+            Ok(stream) => stream,
+            Err(error) => return error.to_string(),
+        };
+        let mut text = String::new();
         stream.read_to_string(&mut text).await.expect("readable");
-        Some(text)
+        text
     }
 
     #[tokio::test]
@@ -164,17 +171,35 @@ mod tests {
         for is_ca in [rcgen::IsCa::NoCa, rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained)] {
             let (address, own) = start_server(|parameters| parameters.is_ca = is_ca).await;
             let (_, lookalike) = start_server(|parameters| parameters.is_ca = is_ca).await;
-            assert_eq!(greeting(&address, &[&own], "marathon.example").await.as_deref(), Some("hello"));
-            assert_eq!(greeting(&address, &[&own], "other.example").await, None);
-            assert_eq!(greeting(&address, &[&lookalike], "marathon.example").await, None);
-            assert_eq!(greeting(&address, &[], "marathon.example").await, None);
+            assert_eq!(greeting(&address, &[&own], "marathon.example").await, "hello");
+            let error = greeting(&address, &[&own], "other.example").await;
+            assert!(error.contains("not valid for name"), "{error}");
+            for trusted in [&[&lookalike][..], &[]] {
+                let error = greeting(&address, trusted, "marathon.example").await;
+                assert!(error.contains("invalid peer certificate"), "{error}");
+            }
 
             let (address, expired) = start_server(|parameters| {
                 parameters.is_ca = is_ca;
                 parameters.not_after = rcgen::date_time_ymd(2001, 1, 1);
             })
             .await;
-            assert_eq!(greeting(&address, &[&expired], "marathon.example").await, None);
+            let error = greeting(&address, &[&expired], "marathon.example").await;
+            assert!(error.contains("expired"), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_trusted_certificate_must_still_satisfy_its_name_constraints() {
+        let (address, own) = start_server(|parameters| {
+            let other = rcgen::GeneralSubtree::DnsName("other.example".to_owned());
+            parameters.name_constraints = Some(rcgen::NameConstraints {
+                permitted_subtrees: vec![other],
+                excluded_subtrees: Vec::new(),
+            });
+        })
+        .await;
+        let error = greeting(&address, &[&own], "marathon.example").await;
+        assert!(error.contains("NameConstraintViolation"), "{error}");
     }
 }

@@ -18,7 +18,7 @@ use crate::TlsError;
 #[derive(Debug)]
 pub enum ServerTrust {
     /// Those that one of these authorities has issued for the name of the server.
-    Authorities(Authorities),
+    Authorities(TrustedCertificates),
     /// All of them.
     AnyCertificate {
         /// Whether the server must prove that it has the key of its certificate.
@@ -28,12 +28,12 @@ pub enum ServerTrust {
 
 /// Trusted certificates: those of CAs, and self-signed ones of servers.
 #[derive(Clone, Debug)]
-pub struct Authorities {
+pub struct TrustedCertificates {
     anchors: RootCertStore,
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl Authorities {
+impl TrustedCertificates {
     /// Skips the certificates that only other programs can read, which systems also have.
     #[must_use]
     pub fn new(certificates: Vec<CertificateDer<'static>>) -> Self {
@@ -80,9 +80,9 @@ impl ServerTrust {
 ///
 /// # Errors
 /// There are none. The text says what to do.
-pub fn machine_authorities() -> Result<Authorities, TlsError> {
+pub fn machine_authorities() -> Result<TrustedCertificates, TlsError> {
     let found = rustls_native_certs::load_native_certs();
-    let authorities = Authorities::new(found.certs);
+    let authorities = TrustedCertificates::new(found.certs);
     if !authorities.is_empty() {
         return Ok(authorities);
     }
@@ -119,8 +119,9 @@ impl ServerCertVerifier for Verifier {
         ) {
             // `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects for a server after it has
             // checked the dates. OpenSSL and Go accept one that is itself trusted.
-            Err(Error::InvalidCertificate(CertificateError::Other(_)))
-                if trusted.certificates.iter().any(|one| one == certificate) => {}
+            Err(Error::InvalidCertificate(CertificateError::Other(error)))
+                if error.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity)
+                    && trusted.certificates.iter().any(|one| one == certificate) => {}
             verified => verified?,
         }
         verify_server_name(&parsed, name)?;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use mesita_crypto::TlsError;
-use mesita_crypto::tls_config::{Authorities, ServerTrust, machine_authorities};
+use mesita_crypto::tls_config::{ServerTrust, TrustedCertificates, machine_authorities};
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -30,10 +30,10 @@ pub(super) enum TlsFilesError {
 pub(super) fn client_config(files: &TlsFiles) -> Result<ClientConfig, TlsFilesError> {
     let trust = match files.trust {
         Trust::Authority => {
-            ServerTrust::Authorities(Authorities::new(certificates(&files.folder.join("ca.pem"))?))
+            ServerTrust::Authorities(TrustedCertificates::new(certificates(&files.folder.join("ca.pem"))?))
         }
         Trust::Machine => {
-            ServerTrust::Authorities(machine_authorities().unwrap_or_else(|_| Authorities::none()))
+            ServerTrust::Authorities(machine_authorities().unwrap_or_else(|_| TrustedCertificates::none()))
         }
         Trust::Any => ServerTrust::AnyCertificate { checks_key: true },
     };

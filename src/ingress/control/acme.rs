@@ -23,7 +23,7 @@ use mesita_base::text::root_cause;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_crypto::proxy::Outbound;
 use mesita_crypto::tls_client;
-use mesita_crypto::tls_config::{Authorities, ServerTrust};
+use mesita_crypto::tls_config::{ServerTrust, TrustedCertificates};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -333,7 +333,8 @@ async fn challenge_problem(order: &mut Order) -> Result<String, OrderError> {
 
 /// Settings for TLS that trust only the authorities in a file.
 fn trusting(path: &Path) -> Result<ClientConfig, Box<dyn std::error::Error>> {
-    let authorities = Authorities::new(CertificateDer::pem_file_iter(path)?.collect::<Result<_, _>>()?);
+    let authorities =
+        TrustedCertificates::new(CertificateDer::pem_file_iter(path)?.collect::<Result<_, _>>()?);
     if authorities.is_empty() {
         return Err("it contains no PEM certificate".into());
     }
