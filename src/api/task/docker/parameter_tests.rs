@@ -328,8 +328,12 @@ fn podmans_user_namespaces_are_accepted_unless_they_join_another_one() {
     for (mode, needs_permission) in [
         ("keep-id", false),
         ("keep-id:uid=1000,gid=1000", false),
+        ("nomap", false),
+        ("auto:size=2000", false),
         ("host", true),
         ("auto:uidmapping=0:0:1", true),
+        ("auto:size=1,GIDMAPPING=0:0:1", true),
+        ("keep-id:unknown", true),
     ] {
         let parameter = Parameter::parse("userns", mode).unwrap();
         assert_eq!(parameter.needed_permission().is_some(), needs_permission, "{mode}");

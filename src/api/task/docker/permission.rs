@@ -94,6 +94,14 @@ pub(super) fn capability(name: &str) -> Result<String, String> {
     Err(format!("unknown capability {name:?}; valid capabilities: ALL, {}", CAPABILITIES.join(", ")))
 }
 
+/// Whether a mode leaves the choice of the host's users to Podman. Other options, such as `uidmapping`, can map a user of
+/// the container to any user of the host.
+fn is_confined_user_namespace(mode: &str) -> bool {
+    let (name, options) = mode.split_once(':').unwrap_or((mode, ""));
+    let mut keys = options.split(',').map(|option| option.split_once('=').map_or(option, |(key, _)| key));
+    ["keep-id", "auto", "nomap"].contains(&name) && keys.all(|key| ["", "uid", "gid", "size"].contains(&key))
+}
+
 impl Parameter {
     /// Returns the permission that a task needs to use this parameter, or `None` if any task may use it.
     #[must_use]
@@ -106,8 +114,7 @@ impl Parameter {
             }
             Self::Mount(mount) => return mount_permission(&mount.source),
             Self::Ipc(mode) | Self::Pid(mode) | Self::Uts(mode) | Self::Cgroupns(mode) => mode == "host",
-            // Podman's options can map a user of the container to any user of the host.
-            Self::Userns(mode) => mode == "host" || mode.contains("mapping"),
+            Self::Userns(mode) => !is_confined_user_namespace(mode),
             // Any container of the engine may have more power, or belong to others. A link reveals its environment.
             Self::IpcOf(other)
             | Self::PidOf(other)
