@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::core::excuse::Excuse;
+use crate::core::expected_exit::ExpectedExit;
 use crate::core::schedule::{Action, FaultKind, Schedule};
 use crate::error::HostError;
 use crate::host::Host;
@@ -38,12 +38,12 @@ pub struct NemesisRun {
     hosts: Hosts,
     seed: u64,
     stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<Injected, HostError>>,
+    task: JoinHandle<Result<InjectedFaults, HostError>>,
 }
 
 /// The faults of a nemesis so far.
 #[derive(Debug, Default)]
-struct Injected {
+struct InjectedFaults {
     faults: Vec<String>,
     /// Whether any of them has affected a packet, or a host that is in use.
     has_effect: bool,
@@ -157,7 +157,7 @@ impl NemesisRun {
         drop(stop);
         let injected = task.await.unwrap_or(Err(HostError::Stopped));
         hosts.heal().await?;
-        let Injected { faults, has_effect } =
+        let InjectedFaults { faults, has_effect } =
             injected.map_err(|error| hosts.0.failed(format!("the nemesis failed: {error}")))?;
         if faults.is_empty() {
             return Err(HostError::Invalid(
@@ -183,8 +183,8 @@ async fn inject_until_stopped(
     hosts: Hosts,
     mut schedule: Schedule,
     mut stopped: oneshot::Receiver<()>,
-) -> Result<Injected, HostError> {
-    let mut injected = Injected::default();
+) -> Result<InjectedFaults, HostError> {
+    let mut injected = InjectedFaults::default();
     loop {
         let step = schedule.next_step();
         if tokio::time::timeout(step.quiet, &mut stopped).await.is_ok() {
@@ -235,7 +235,10 @@ async fn with_fault(
         Action::FillDisk(number) => {
             let host = Host::new(&hosts.0, number);
             let excuse_all = |freed| {
-                hosts.0.replicas_on(number).for_each(|replica| replica.excuse(Excuse::FullDisk { freed }));
+                hosts
+                    .0
+                    .replicas_on(number)
+                    .for_each(|replica| replica.expect_exit(ExpectedExit::FullDisk { freed }));
             };
             excuse_all(None);
             host.fill_disk()?;
@@ -253,8 +256,8 @@ fn restart_after_full_disks(hosts: &Hosts) -> Result<(), HostError> {
     for replica in hosts.0.replicas() {
         let run = replica.run();
         let is_victim = matches!(
-            (run.phase, run.intent, run.excuse),
-            (Phase::Exited { .. }, Intent::Killed, Some(Excuse::FullDisk { .. }))
+            (run.phase, run.intent, run.expected_exit),
+            (Phase::Exited { .. }, Intent::Killed, Some(ExpectedExit::FullDisk { .. }))
         );
         if is_victim && hosts.0.running_host(replica.definition.host).is_ok() {
             replica.start(&hosts.0)?;

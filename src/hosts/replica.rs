@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 
 use crate::command::Invocation;
 use crate::core::addresses::host_name;
-use crate::core::excuse::{Excuse, is_fatal};
+use crate::core::expected_exit::{ExpectedExit, is_fatal};
 use crate::core::log::{Log, LogMark};
 use crate::core::timeline::exit_of;
 use crate::error::HostError;
@@ -60,7 +60,7 @@ pub(crate) struct Replica {
 pub(crate) struct Run {
     pub(crate) phase: Phase,
     pub(crate) intent: Intent,
-    pub(crate) excuse: Option<Excuse>,
+    pub(crate) expected_exit: Option<ExpectedExit>,
     pub(crate) is_paused: bool,
     pub(crate) started: Mono,
     pub(crate) log_start: LogMark,
@@ -81,7 +81,7 @@ pub(crate) enum Phase {
 /// What the test expects of a replica, and therefore what its exit means.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Intent {
-    /// An exit without an [`Excuse`] is a crash.
+    /// An exit without an [`ExpectedExit`] is a crash.
     #[default]
     Run,
     /// A fault has ended it, and `wait_healthy` restarts it.
@@ -238,9 +238,9 @@ impl Replica {
     fn classify_exit(&self, code: i32, now: Mono) -> bool {
         let mut run = lock(&self.run);
         let has_completed = code == 0 && self.definition.may_complete;
-        match run.excuse.filter(|excuse| excuse.explains_exit(code, now)) {
+        match run.expected_exit.filter(|expected| expected.explains_exit(code, now)) {
             _ if run.intent != Intent::Run => return is_fatal(code),
-            None | Some(Excuse::FullDisk { .. }) if has_completed => {}
+            None | Some(ExpectedExit::FullDisk { .. }) if has_completed => {}
             Some(_) => run.intent = Intent::Killed,
             None => return true,
         }
@@ -261,10 +261,10 @@ impl Replica {
     }
 
     /// Declares that the running process may exit because of a fault.
-    pub(crate) fn excuse(&self, excuse: Excuse) {
+    pub(crate) fn expect_exit(&self, expected_exit: ExpectedExit) {
         let mut run = lock(&self.run);
         if matches!(run.phase, Phase::Running { .. }) {
-            run.excuse = Some(excuse);
+            run.expected_exit = Some(expected_exit);
         }
     }
 

@@ -10,7 +10,7 @@ use std::{fmt, fs};
 use nix::sys::signal::Signal;
 
 use crate::command::Output;
-use crate::core::excuse::Excuse;
+use crate::core::expected_exit::ExpectedExit;
 use crate::core::log::{Line, LogMark, MAX_LOG_BYTES};
 use crate::error::HostError;
 use crate::host::Host;
@@ -311,7 +311,10 @@ impl Service {
             match parsed {
                 Signal::SIGKILL => replica.expect_exit(Intent::Killed),
                 Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT => {
-                    replica.excuse(Excuse::Signal { number: parsed as i32, sent: self.shared.history.now() });
+                    replica.expect_exit(ExpectedExit::Signal {
+                        number: parsed as i32,
+                        sent: self.shared.history.now(),
+                    });
                 }
                 _ => {}
             }

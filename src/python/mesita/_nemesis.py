@@ -39,6 +39,7 @@ class NemesisRun:
     """A nemesis that is injecting faults. Its `with` block calls `finish` at the end.
 
     If the block raises an exception, the nemesis stops and ends its current fault, but does not wait for recovery.
+    The same applies if you close the cluster first. Only `finish` checks that the faults had an effect.
     """
 
     seed: int
