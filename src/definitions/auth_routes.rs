@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use crate::route_rules::{RouteRules, Url};
-use crate::routes::{RequestedRoutes, covers};
+use crate::routes::{RequestedRoutes, covers, has_prefix};
 
 /// How well a route matches a URL, or `None` if it does not. The ingress uses the route with the highest value.
 #[must_use]
 pub fn match_rank((host, prefix): (&str, &str), url: &Url) -> Option<(bool, usize)> {
     let wanted = url.host.as_deref()?;
-    let rest = url.target.split('?').next()?.strip_prefix(prefix)?;
-    let is_match = covers(host, wanted) && (rest.is_empty() || rest.starts_with('/'));
+    let path = url.target.split('?').next()?;
+    let is_match = covers(host, wanted) && has_prefix(path, prefix);
     is_match.then_some((host == wanted, prefix.len()))
 }
 

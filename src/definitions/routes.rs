@@ -31,6 +31,13 @@ pub fn covers(name: &str, host: &str) -> bool {
     name == host || name.strip_prefix("*.").is_some_and(|wildcard| domain == Some(wildcard))
 }
 
+/// Whether `prefix` consists of the first segments of `path`.
+#[must_use]
+pub fn has_prefix(path: &str, prefix: &str) -> bool {
+    prefix.is_empty()
+        || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 /// What one version of an app asks of the ingress.
 #[derive(Clone, Debug, Default)]
 pub struct RequestedRoutes {

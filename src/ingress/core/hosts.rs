@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mesita_definitions::routes::has_prefix;
+
 /// Values by host names, which may begin with `*.`.
 #[derive(Debug)]
 pub(crate) struct HostMap<T> {
@@ -55,10 +57,4 @@ impl<T> Router<T> {
             self.0.find(host).find_map(|paths| paths.iter().rfind(|(start, _)| has_prefix(path, start)));
         found.map(|(start, value)| (start.as_str(), value))
     }
-}
-
-/// Whether `prefix` consists of the first segments of `path`.
-pub(crate) fn has_prefix(path: &str, prefix: &str) -> bool {
-    prefix.is_empty()
-        || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -5,7 +5,9 @@
 
 use percent_encoding::percent_decode;
 
-use super::hosts::{HostMap, has_prefix};
+use mesita_definitions::routes::has_prefix;
+
+use super::hosts::HostMap;
 
 /// Maximum number of times that a path is decoded. A path that still changes after that is rejected.
 const MAX_DECODINGS: usize = 4;
