@@ -59,7 +59,7 @@ fn join_with_ssd(first: &Node, data: &Path) -> Node {
 /// Restores the cluster into the directory `new`. Returns that, and the file with the join token.
 fn restore(folder: &Path, store: &Seaweed) -> (PathBuf, String) {
     let ((new, answer), file) = (restore_as_json(folder, store), folder.join("token"));
-    assert_eq!(answer["later_restores"], json!([]));
+    assert_eq!([&answer["later_restores"], &answer["unchecked_volumes"]], [&json!([]); 2]);
     fs::write(&file, answer["join_token"].as_str().expect("a token")).expect("written");
     (new, file.display().to_string())
 }

@@ -80,7 +80,8 @@ impl StoredCluster {
     /// The address of a backup in the bucket where the state was found, which may be a copy. `None` if the backup is at
     /// another destination.
     fn relocated(&self, file: &BackupFile) -> Option<BackupFile> {
-        let (old, new) = (&self.stored.index.bucket, &self.folder.bucket);
+        let old = &self.stored.index.bucket;
+        let new = &self.folder.bucket;
         let BackupStore::S3(own) = &file.store else { return None };
         let prefix = if own.prefix == old.prefix { &new.prefix } else { &own.prefix };
         let store =

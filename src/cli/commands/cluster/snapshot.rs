@@ -4,10 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use mesita_api::backup_policy::DEFAULT_S3_REGION;
+use mesita_api::backup_policy::{DEFAULT_S3_REGION, DEFAULT_S3_SECRET};
 use mesita_api::interfaces::cluster::PATH;
-use mesita_api::transfers::BackupStore;
+use mesita_api::transfers::{BackupFile, BackupStore};
 use mesita_client::cluster::target::Target;
+use mesita_client::escape::shell_command;
 use mesita_client::{ClientError, Reporter as _, Result};
 use mesita_crypto::secrets::KEY_FILE;
 use mesita_node::membership::{
@@ -122,11 +123,12 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
     let mut lines = vec![taken(&snapshot)];
     let mut json = described(&snapshot);
     json["restored"] = json!(!arguments.confirmation.dry_run);
-    let mut later_restores = Vec::new();
+    let mut later = LaterBackups::default();
     if let Some(stored) = &stored {
         printer.warning(DRILL_WARNING);
-        later_restores = find_later_restores(stored, arguments, printer);
-        json["later_restores"] = json!(later_restores);
+        later = find_later_backups(stored, printer);
+        json["later_restores"] = json!(later.commands);
+        json["unchecked_volumes"] = json!(later.unchecked_volumes);
         lines.push(
             "retention no longer applies to existing backups; remove them manually with \
              `mesita volume backups --rm NUMBER`"
@@ -159,7 +161,7 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
         let token = restored.map_err(ClientError::of)?;
         json["join_token"] = json!(token);
         let mut report = report(&contents, json, lines);
-        report.lines.extend(next_steps(root, &token, &later_restores));
+        report.lines.extend(next_steps(root, &token, &later.commands));
         return Ok(report);
     }
     restore_into(&snapshot, root).map_err(ClientError::of)?;
@@ -183,16 +185,18 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
     Ok(report(&contents, json, lines))
 }
 
-/// Warns of the volume backups that are newer than the cluster backup, and returns the commands that restore them.
-fn find_later_restores(stored: &StoredCluster, arguments: &RestoreArgs, printer: Printer) -> Vec<String> {
-    let mut options = String::new();
-    if let Some(endpoint) = &arguments.s3_endpoint {
-        options.push_str(&format!(" --s3-endpoint {endpoint}"));
-    }
-    if arguments.s3_region != DEFAULT_S3_REGION {
-        options.push_str(&format!(" --s3-region {}", arguments.s3_region));
-    }
-    let mut commands = Vec::new();
+/// The volume backups that are newer than a cluster backup.
+#[derive(Default)]
+struct LaterBackups {
+    /// The commands that restore them.
+    commands: Vec<String>,
+    /// The volumes for which the search has failed.
+    unchecked_volumes: Vec<String>,
+}
+
+/// Searches for newer volume backups, and warns about each one.
+fn find_later_backups(stored: &StoredCluster, printer: Printer) -> LaterBackups {
+    let mut found = LaterBackups::default();
     for (volume, later) in stored.later_backups() {
         match later {
             Ok(file) => {
@@ -200,12 +204,30 @@ fn find_later_restores(stored: &StoredCluster, arguments: &RestoreArgs, printer:
                     "{file} is newer than this cluster backup, so `mesita volume restore --lost` would restore \
                      older data of {volume}"
                 ));
-                commands.push(format!("mesita volume restore {volume} --from {file}{options}"));
+                found.commands.push(restore_command(&volume, &file));
             }
-            Err(error) => printer.warning(&format!("cannot check for newer backups of {volume}: {error}")),
+            Err(error) => {
+                printer.warning(&format!("cannot check for newer backups of {volume}: {error}"));
+                found.unchecked_volumes.push(volume);
+            }
         }
     }
-    commands
+    found
+}
+
+fn restore_command(volume: &str, file: &BackupFile) -> String {
+    let address = file.to_string();
+    let mut words = vec!["mesita", "volume", "restore", volume, "--from", &address];
+    if let BackupStore::S3(bucket) = &file.store {
+        words.extend(["--s3-endpoint", &bucket.endpoint]);
+        if bucket.region != DEFAULT_S3_REGION {
+            words.extend(["--s3-region", &bucket.region]);
+        }
+        if bucket.secret != DEFAULT_S3_SECRET {
+            words.extend(["--s3-secret", &bucket.secret]);
+        }
+    }
+    shell_command(words)
 }
 
 /// The steps that follow a restore from a bucket.
@@ -366,4 +388,20 @@ fn report(contents: &Contents, mut json: Value, mut lines: Vec<String>) -> Repor
     json["masters"] =
         contents.masters.iter().map(|(id, address)| json!({ "id": id, "peer_address": address })).collect();
     Report::new(json, lines, contents.apps.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_printed_restore_command_is_complete_and_safe_to_paste() {
+        let store = BackupStore::parse("s3://shop/a b;c", Some("https://s3.example"), "eu", "backup/other");
+        let file = BackupFile { store: store.expect("a bucket"), name: "data.tar".to_owned() };
+        assert_eq!(
+            restore_command("data", &file),
+            "mesita volume restore data --from 's3://shop/a b;c/data.tar' --s3-endpoint https://s3.example \
+             --s3-region eu --s3-secret backup/other"
+        );
+    }
 }
