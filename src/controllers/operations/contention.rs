@@ -2,7 +2,7 @@
 //! its volumes, and a second transfer is rejected with [`MarathonError::Exists`]. There are two exceptions:
 //!
 //! - Restoring a backup or choosing a copy cancels any conflicting backups and verifications. It also aborts an earlier
-//!   restore that is only waiting for its services, which may never start on that data. The replaced data is kept as an
+//!   move or restore that is only waiting for its services, which may never start on that data. The replaced data is kept as an
 //!   old copy.
 //! - A backup to a slow destination does not block other transfers, except for more backups to the same destination,
 //!   because its node has already set the snapshot aside. A fast backup keeps its lock, so that the disk only needs
@@ -33,7 +33,7 @@ fn busy(open: &Transfer) -> MarathonError {
     MarathonError::Exists(if open.phase == Phase::Starting {
         format!(
             "{open} is waiting for its services to become healthy; run `mesita volume transfers {number}` \
-             to wait for it"
+             to wait for it, or `mesita volume cancel {number}` to stop waiting"
         )
     } else {
         format!(
@@ -42,14 +42,18 @@ fn busy(open: &Transfer) -> MarathonError {
     })
 }
 
-/// Whether a transfer that replaces data may end this one.
-fn gives_way(view: &dyn ClusterView, open: &Transfer) -> bool {
-    let awaits_only_services = |one: &Transfer| {
+/// Whether a transfer and those that are joint with it have switched to the new data, and only wait for their services.
+pub(super) fn awaits_only_services(view: &dyn ClusterView, open: &Transfer) -> bool {
+    joint_transfers(view, open).into_iter().all(|one| {
         let has_leftovers =
             instances_using(view, one).any(|status| status.instance.agent_id != one.to.agent_id);
-        one.phase == Phase::Starting && one.replaces_data() && !has_leftovers
-    };
-    open.only_reads() || joint_transfers(view, open).into_iter().all(awaits_only_services)
+        one.phase == Phase::Starting && !has_leftovers
+    })
+}
+
+/// Whether a transfer that replaces data may end this one.
+fn gives_way(view: &dyn ClusterView, open: &Transfer) -> bool {
+    open.only_reads() || awaits_only_services(view, open)
 }
 
 fn exclusive_transfers(view: &dyn ClusterView) -> impl Iterator<Item = &Transfer> {

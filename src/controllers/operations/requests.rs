@@ -11,7 +11,7 @@ use mesita_state::OperationsUpdate;
 
 use super::backups::{all_backups, open_removals, remove_backup};
 use super::cluster_backups::{cluster_schedules, update_cluster_backups};
-use super::contention::{end_yielding, transfer_of};
+use super::contention::{awaits_only_services, end_yielding, transfer_of};
 use super::copies::all_copies;
 use super::declared_backups::{DeclaredBackups, unscheduled_volumes};
 use super::dumps::check_given_load;
@@ -25,7 +25,7 @@ use super::replica_restores::plan_transfers;
 use super::repositories::added_bytes;
 use super::schedules::{remove_schedule, set_schedule, shown_schedules};
 use super::transfer_plan::{begin_transfer, usable_store};
-use super::transfer_updates::cancel_transfer;
+use super::transfer_updates::{cancel_transfer, stop_waiting};
 use super::transfer_waits::unstarted_service;
 use super::unreadable_records::{discard_numbered_records, discard_volume_record};
 use super::verification::expected_verifications;
@@ -58,7 +58,7 @@ impl Operations {
             },
             OperationRequest::Cancel(number) => match discard_numbered_records(view, *number) {
                 Some(draft) => (OperationAnswer::Discarded { discarded: true }, Some(draft)),
-                None => (accepted, Some(cancel_transfer(view, find_transfer(view, *number)?, now.wall)?)),
+                None => (accepted, Some(cancel(view, find_transfer(view, *number)?, now.wall)?)),
             },
             OperationRequest::Backups => {
                 (OperationAnswer::Backups(Box::new(backup_overview(view, &self.declared, now))), None)
@@ -178,6 +178,17 @@ fn open_move<'a>(view: &'a dyn ClusterView, request: &TransferRequest) -> Option
     // The plan of the move reports an unknown node.
     let to = agent_named(view, to).ok()?;
     transfer_of(view, volume).filter(|open| open.purpose == Purpose::Move && open.to.agent_id == to.id())
+}
+
+fn cancel(
+    view: &dyn ClusterView,
+    transfer: &Transfer,
+    now: Timestamp,
+) -> Result<RecordsDraft, MarathonError> {
+    if awaits_only_services(view, transfer) {
+        return Ok(stop_waiting(view, transfer, now));
+    }
+    cancel_transfer(view, transfer, now)
 }
 
 fn find_transfer(view: &dyn ClusterView, number: u64) -> Result<&Transfer, MarathonError> {

@@ -376,3 +376,10 @@ pub(super) fn cancel_transfer(
     }
     Ok(end_transfer(view, transfer, Phase::Cancelled, None, now))
 }
+
+/// The update that ends a transfer's wait for its services, which may never start. The data stays where it is.
+pub(super) fn stop_waiting(view: &dyn ClusterView, transfer: &Transfer, now: Timestamp) -> RecordsDraft {
+    let problem =
+        format!("the data is now on {}, but the wait for its services was canceled", transfer.to.name);
+    end_transfer(view, transfer, Phase::Failed, Some(&problem), now)
+}

@@ -309,9 +309,8 @@ impl Handle {
         if let Request::Projects(request) = request {
             return Box::pin(self.answer_for_project(request, origin, is_confined)).await;
         }
-        if let Request::Operations(
-            OperationRequest::Begin { .. } | OperationRequest::Migrate(_) | OperationRequest::Rebalance(_),
-        ) = request
+        if let Request::Operations(operation) = &request
+            && super::other_tasks::are_needed_for(operation)
         {
             let usage = super::other_tasks::look_up(self.operator.as_ref(), &self.registry.view()).await;
             let usage = usage.map_err(|error| MarathonError::Unavailable(error.to_string()))?;

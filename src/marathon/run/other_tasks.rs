@@ -4,9 +4,20 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::resources::Resources;
 use mesita_api::tasks::is_terminal;
+use mesita_api::transfers::{OperationRequest, TransferRequest};
 use mesita_api::v1::master;
 use mesita_controllers::OtherTasks;
 use mesita_registry::core::State;
+
+/// Whether a request may place a volume on another node.
+pub(super) fn are_needed_for(request: &OperationRequest) -> bool {
+    match request {
+        OperationRequest::Begin { request, .. } => {
+            !matches!(**request, TransferRequest::Backup { .. } | TransferRequest::Verify { .. })
+        }
+        other => matches!(other, OperationRequest::Migrate(_) | OperationRequest::Rebalance(_)),
+    }
+}
 
 pub(super) async fn look_up(operator: &dyn OperatorApi, state: &State) -> Result<OtherTasks, ApiError> {
     let own = state.service().framework_id();

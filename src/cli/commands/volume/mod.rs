@@ -95,7 +95,10 @@ pub(crate) enum VolumeCommand {
         /// Number of the transfer to wait for.
         number: Option<u64>,
     },
-    /// Cancel a move, backup or restore. The services continue with their previous data.
+    /// Cancel a move, backup or restore.
+    ///
+    /// The services continue with their previous data. If the transfer is only waiting for them to become healthy, they
+    /// keep the new data, and the volume is unlocked.
     Cancel {
         /// Transfer number, as shown by `mesita volume transfers`.
         number: u64,

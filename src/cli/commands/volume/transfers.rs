@@ -146,7 +146,9 @@ pub(super) async fn await_verification(
 
 pub(super) async fn cancel(number: u64, operations: &OperationClient) -> Result<Report> {
     if let Some(transfer) = operations.cancel(number).await? {
-        return Ok(report(&transfer));
+        let mut report = report(&transfer);
+        report.lines.extend(transfer.problem);
+        return Ok(report);
     }
     let lines = vec![format!("discarded unreadable transfer record {number}")];
     Ok(Report::new(json!({ "schema": 1, "discarded": number }), lines, vec![number.to_string()]))
