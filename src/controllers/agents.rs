@@ -47,6 +47,8 @@ pub struct Nodes {
     names: BTreeMap<String, String>,
     /// The IDs of the agents that have conditions.
     faulty: BTreeSet<String>,
+    /// The IDs of the agents that have never had Docker.
+    without_engine: BTreeSet<String>,
     /// As of the last request to move or restore volumes.
     pub other_tasks: OtherTasks,
 }
@@ -158,6 +160,11 @@ impl Nodes {
         self.faulty.iter().filter_map(|id| self.get(id))
     }
 
+    /// The IDs of the agents that have never had Docker.
+    pub fn without_engine(&self) -> impl Iterator<Item = &str> {
+        self.without_engine.iter().map(String::as_str)
+    }
+
     /// The name for people of the machine with this host name or address.
     pub fn name<'a>(&'a self, host: &'a str) -> &'a str {
         self.names.get(host).map_or(host, String::as_str)
@@ -174,6 +181,11 @@ impl Nodes {
             self.faulty.insert(id.clone());
         } else {
             self.faulty.remove(&id);
+        }
+        if agent.as_ref().is_some_and(|agent| agent.conditions.lacks_engine) {
+            self.without_engine.insert(id.clone());
+        } else {
+            self.without_engine.remove(&id);
         }
         let Some(agent) = agent else {
             self.agents.remove(&id);

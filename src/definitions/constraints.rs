@@ -64,6 +64,8 @@ pub enum Operator {
     Spread,
     /// Any agent but this one, whose processor cannot run the image ([`Constraint::of_unfit_agent`]).
     UnfitForImage(String),
+    /// Any agent but this one, which has no Docker engine ([`Constraint::of_agent_without_engine`]).
+    WithoutEngine(String),
     /// No agent fulfils the constraint. Only a [`DeployPolicy`] or data of earlier versions can hold an invalid one.
     Invalid,
 }
@@ -137,11 +139,22 @@ impl Constraint {
         }
     }
 
+    /// Keeps containers off an agent that has no Docker engine.
+    #[must_use]
+    pub fn of_agent_without_engine(agent_id: &str) -> Self {
+        Self {
+            field: Field::Agent,
+            operator: Operator::WithoutEngine(agent_id.to_owned()),
+            text: "that it runs Docker".to_owned(),
+        }
+    }
+
     /// What a user can do if no agent fulfils the constraint.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self.operator {
             Operator::UnfitForImage(_) => "set `platform` to the node's platform and rebuild the image",
+            Operator::WithoutEngine(_) => "install and start Docker there",
             _ => "change the constraint",
         }
     }

@@ -88,13 +88,16 @@ pub struct Conditions {
     pub present: BTreeMap<Condition, String>,
     /// The agent cannot tell whether its containers run, because it sees neither the engine nor their processes.
     pub hides_containers: bool,
+    /// The node has never had Docker. That is not a fault, but the node cannot run containers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_engine: bool,
 }
 
 impl Conditions {
     /// A single condition.
     #[must_use]
     pub fn only(condition: Condition, details: impl Into<String>) -> Self {
-        Self { present: BTreeMap::from([(condition, details.into())]), hides_containers: false }
+        Self { present: BTreeMap::from([(condition, details.into())]), ..Self::default() }
     }
 
     /// Whether the node is healthy.

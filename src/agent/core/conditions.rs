@@ -25,6 +25,7 @@ pub(super) struct MachineConditions {
     /// The conditions of the engine that have not cleared.
     engine: BTreeMap<Condition, EngineCondition>,
     hides_containers: bool,
+    lacks_engine: bool,
     /// When the engine last became healthy. `None` during a fault, and before the first one.
     recovered: Option<Mono>,
     relapses: usize,
@@ -58,6 +59,7 @@ impl MachineConditions {
                 None;
         }
         self.hides_containers = observed.hides_containers;
+        self.lacks_engine = observed.lacks_engine;
     }
 
     pub(super) fn next_deadline(&self) -> Option<Mono> {
@@ -80,7 +82,11 @@ impl MachineConditions {
     fn current(&self) -> Conditions {
         let of_engine = self.engine.iter().map(|(condition, state)| (*condition, state.details.clone()));
         let of_disk = self.data_disk.iter().map(|details| (Condition::DataDiskFull, details.clone()));
-        Conditions { present: of_engine.chain(of_disk).collect(), hides_containers: self.hides_containers }
+        Conditions {
+            present: of_engine.chain(of_disk).collect(),
+            hides_containers: self.hides_containers,
+            lacks_engine: self.lacks_engine,
+        }
     }
 }
 

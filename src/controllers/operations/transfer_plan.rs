@@ -357,6 +357,9 @@ fn check_target(
     if !agent.is_reachable {
         return refused(format!("{} is down; start it, or choose another node", to.name));
     }
+    if has_engine_volume && agent.conditions.lacks_engine {
+        return refused(format!("{} does not run Docker; install it there, or choose another node", to.name));
+    }
     if agent.availability != AgentAvailability::Active {
         return refused(format!("{0} is not accepting tasks; run `mesita cluster reactivate {0}`", to.name));
     }

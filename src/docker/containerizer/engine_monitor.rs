@@ -117,7 +117,9 @@ impl Monitor {
         if outage.is_none() {
             self.on_response(shared).await;
         } else if !self.has_engine {
-            return;
+            // An engine that accepts connections exists, even if it is slow to start.
+            let lacks_engine = shared.config.is_node && matches!(outage, Some((Condition::EngineDown, _)));
+            return publish(shared, Conditions { lacks_engine, ..Conditions::default() });
         }
         self.check_disk().await;
         let hides_containers = outage.is_some() && shared.has_invisible_processes();
@@ -127,7 +129,11 @@ impl Monitor {
         let of_disk = self.shortage.clone().map(|details| (Condition::EngineDiskFull, details));
         publish(
             shared,
-            Conditions { present: outage.into_iter().chain(of_disk).collect(), hides_containers },
+            Conditions {
+                present: outage.into_iter().chain(of_disk).collect(),
+                hides_containers,
+                lacks_engine: false,
+            },
         );
     }
 
@@ -166,14 +172,17 @@ fn publish(shared: &Shared, observed: Conditions) {
     let before = shared.health.conditions();
     if before.present.keys().eq(observed.present.keys())
         && before.hides_containers == observed.hides_containers
+        && before.lacks_engine == observed.lacks_engine
     {
         return;
     }
     for (condition, details) in observed.present.iter().filter(|(one, _)| !before.present.contains_key(one)) {
         tracing::warn!(%details, "{}", condition.describe("this node"));
     }
-    if observed.is_empty() {
-        tracing::info!("the Docker engine has recovered");
+    if observed.lacks_engine {
+        tracing::info!("Docker is not running, so this node gets no containers until it starts");
+    } else if observed.is_empty() {
+        tracing::info!("the Docker engine is available");
     }
     shared.health.observed.send_replace(observed.clone());
     // Sending fails if the agent has ended, and then the event does not matter.

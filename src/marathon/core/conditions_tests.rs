@@ -214,3 +214,23 @@ fn a_crashed_service_restarts_on_an_almost_full_disk_only_if_no_other_node_can_t
     ["a", "b", "c"].into_iter().for_each(|host| nodes.set_condition(host, Condition::EngineDown));
     assert_eq!(crash(&mut nodes), [""; 0]);
 }
+
+#[test]
+fn a_node_without_docker_gets_only_commands_until_docker_starts() {
+    let mut nodes = Nodes::running(&[]);
+    nodes.change("b", |agent| agent.conditions.lacks_engine = true);
+    let global = json!({ "global": true });
+    let mut one_each = web(3, &json!({}));
+    one_each["id"] = json!("/unique");
+    one_each["constraints"] = json!([["hostname", "UNIQUE"]]);
+    nodes.script.put(&[web(1, &global), service("/command", 1, &global, json!({})), one_each]);
+    nodes.start_all();
+    assert_eq!(["/web", "/command", "/unique"].map(|id| nodes.hosts(id)), ["ac", "abc", "ac"]);
+    assert!(nodes.script.core.is_done("/web"), "a global service does not wait for that node");
+    let reasons = nodes.script.core.reasons("/unique", nodes.script.now.mono).join("; ");
+    assert!(reasons.contains("that it runs Docker"), "{reasons}");
+
+    nodes.heal("b");
+    nodes.start_all();
+    assert_eq!(["/web", "/unique"].map(|id| nodes.hosts(id)), ["abc", "abc"]);
+}

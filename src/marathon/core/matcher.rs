@@ -291,7 +291,7 @@ pub(super) fn satisfies(
         Operator::Unlike(pattern) => !names.iter().any(|name| pattern.matches(name)),
         Operator::Equals(wanted) => Operator::equals(wanted, &own),
         Operator::Differs(unwanted) => !Operator::equals(unwanted, &own),
-        Operator::UnfitForImage(agent_id) => own != *agent_id,
+        Operator::UnfitForImage(agent_id) | Operator::WithoutEngine(agent_id) => own != *agent_id,
         Operator::Spread => true,
         Operator::Invalid => false,
     }

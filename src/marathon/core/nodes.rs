@@ -25,9 +25,12 @@ pub(super) fn violated_constraint<'a>(agent: &KnownAgent, app: &'a AppSpec) -> O
     of_policy.find(|constraint| !matcher::satisfies(app, constraint, &offer, &[]))
 }
 
-/// One constraint for each agent whose processor cannot run an image of an app.
+/// One constraint for each agent that cannot run an image of an app, because of its CPU or because it has no Docker.
 fn platform_constraints(nodes: &Nodes, images: &Images, app: &AppSpec) -> Vec<Constraint> {
     let mut constraints = Vec::new();
+    if app.images().next().is_some() {
+        constraints.extend(nodes.without_engine().map(Constraint::of_agent_without_engine));
+    }
     let known = app.images().map(|image| images.architectures(image));
     for architectures in known.filter(|architectures| !architectures.is_empty()) {
         for agent in nodes.agents() {
@@ -172,7 +175,6 @@ impl Services {
         }
         if has_changed {
             self.place_again();
-            self.dirty_apps.extend(self.pinned_losses.iter().cloned());
         }
     }
 
@@ -185,6 +187,7 @@ impl Services {
                 let deploy = &version.stored.deploy;
                 let images = self.state.images();
                 let is_restricted = version.app.is_placed()
+                    || version.app.constraints.len() > version.stored.constraints.len()
                     || !platform_constraints(&self.nodes, images, &version.stored).is_empty();
                 if !deploy.places() && deploy.autoscale.is_none() && !is_restricted {
                     continue;

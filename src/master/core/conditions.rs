@@ -19,7 +19,7 @@ use super::state::Master;
 pub(super) struct ReportedConditions {
     /// The last report on each open connection.
     by_link: BTreeMap<LinkId, Conditions>,
-    /// What the registry has, or will have after the open proposals. Healthy agents are missing.
+    /// What the registry has, or will have after the open proposals. Agents with nothing to report are missing.
     recorded: BTreeMap<AgentId, Conditions>,
     /// Changes that the master has not proposed yet.
     unrecorded: BTreeMap<AgentId, Conditions>,
@@ -27,7 +27,7 @@ pub(super) struct ReportedConditions {
 
 impl ReportedConditions {
     pub(super) fn recover(registry: &Registry) -> Self {
-        let affected = registry.agents().filter(|(_, entry)| !entry.conditions.is_empty());
+        let affected = registry.agents().filter(|(_, entry)| entry.conditions != Conditions::default());
         let recorded = affected.map(|(id, entry)| (id.clone(), entry.conditions.clone())).collect();
         Self { recorded, ..Self::default() }
     }
@@ -48,7 +48,7 @@ impl ReportedConditions {
     }
 
     fn note(&mut self, id: &AgentId, conditions: Conditions) {
-        if self.recorded.get(id).map_or(conditions.is_empty(), |recorded| *recorded == conditions) {
+        if self.recorded.get(id).unwrap_or(&Conditions::default()) == &conditions {
             self.unrecorded.remove(id);
         } else {
             self.unrecorded.insert(id.clone(), conditions);
@@ -78,7 +78,7 @@ impl Master {
         for (id, conditions) in std::mem::take(&mut self.conditions.unrecorded) {
             let report = ConditionReport { agent_id: id.to_string(), conditions: conditions.clone() };
             self.propose(Change::SetConditions(report), Pending::Nothing, effects);
-            if conditions.is_empty() {
+            if conditions == Conditions::default() {
                 self.conditions.recorded.remove(&id);
             } else {
                 self.conditions.recorded.insert(id, conditions);

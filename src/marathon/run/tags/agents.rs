@@ -8,7 +8,7 @@ use mesita_api::agent_names::machine_name;
 use mesita_messages::architectures::Processor;
 use mesita_messages::release_image::ImageReport;
 use mesita_messages::tag_resolution::{AgentImages, FailureKind, ImageCall, ImageReply, RegistryFailure};
-use mesita_registry::core::{Standing, State};
+use mesita_registry::core::{AgentEntry, Standing, State};
 
 /// Number of agents that a call to all of them reaches. In a larger cluster, the others pull an image when a task needs it.
 const MAX_AGENTS: usize = 16;
@@ -39,8 +39,9 @@ impl<'a> ProjectAgents<'a> {
     pub(super) fn new(calls: &'a dyn AgentImages, state: &'a State, project: &str) -> Self {
         let admitted = || state.agents().filter(|(_, agent)| agent.standing == Standing::Admitted);
         // If every agent has a condition, their errors tell the user so.
-        let are_all_faulty = admitted().all(|(_, agent)| !agent.conditions.is_empty());
-        let usable = admitted().filter(|(_, agent)| are_all_faulty || agent.conditions.is_empty());
+        let works = |agent: &AgentEntry| agent.conditions.is_empty() && !agent.conditions.lacks_engine;
+        let are_all_faulty = !admitted().any(|(_, agent)| works(agent));
+        let usable = admitted().filter(|(_, agent)| are_all_faulty || works(agent));
         let candidates = usable.map(|(id, agent)| Candidate {
             id: id.as_str(),
             machine: machine_name(&agent.info),
