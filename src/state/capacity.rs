@@ -1,8 +1,9 @@
 //! Capacity holds: resources on an agent that are set aside for an app while its instances are being replaced.
 //!
-//! The service framework records a hold before it stops an instance that it will replace. The part of a hold that the
-//! app's tasks are not using is not offered to other frameworks, is not used for other apps, and counts against the
-//! quota of the app's role. Holds are replicated, so a new leader respects them from its first offer.
+//! The service framework records a hold before it stops an instance that it will replace, and for as long as an
+//! instance can run on only one node. The part of a hold that the app's tasks are not using is not offered to other
+//! frameworks, is not used for other apps, and counts against the quota of the app's role.
+//! Holds are replicated, so a new leader respects them from its first offer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -112,7 +112,7 @@ fn current_instances<'a>(
     id: &str,
 ) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
     let config_ns = view.config_ns(id).unwrap_or(i64::MAX);
-    view.statuses(id).filter(|one| !one.must_move).filter(move |status| {
+    view.statuses(id).filter(|one| !one.must_move && !one.is_inactive).filter(move |status| {
         status.instance.version_ns >= config_ns && !status.killing && !status.removal_proposed
     })
 }

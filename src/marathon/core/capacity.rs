@@ -1,5 +1,5 @@
 //! Holds the capacity of instances that are stopped for replacement during an update, a restart, a volume move or a
-//! restore.
+//! restore, and of instances that can run on only one node.
 //!
 //! 1. Before such an instance stops, [`Services::hold_capacity`] records a [`CapacityHold`] for its agent. The stop
 //!    waits until the hold is committed.
@@ -11,6 +11,9 @@
 //! A hold has one *place* for each instance. A place is *vacant* unless it is occupied by an old instance that keeps
 //! running, or by a ready new one. An app never holds more vacant places than the number of ready instances that it, or
 //! its rollback, is missing.
+//!
+//! A *node-bound* app cannot use room on other nodes, so it has holds all the time. They must exist before a crash, because
+//! the master offers a task's resources as soon as it exits. They also outlast a drain or a reboot of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,11 +23,14 @@ use mesita_api::transfers::{Purpose, Transfer};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_controllers::KnownAgent;
-use mesita_definitions::AppSpec;
+use mesita_definitions::{AppSpec, RestartPolicy};
 use mesita_state::{CapacityHold, Command, Instance, State};
 
+use super::departures::keeps_data_in_one_place;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
+use super::nodes::violated_constraint;
+use super::placement_failure::refusal;
 use super::state::Services;
 
 /// What the framework knows about holds in addition to their records.
@@ -118,9 +124,15 @@ impl Services {
         // Instances with persistent volumes have reservations, which nobody else can take.
         let app =
             self.app(id).filter(|app| app.instances() > 0 && !app.has_persistent_volumes() && !self.ends_all);
-        let Some(app) = app.filter(|_| !holds.is_empty() || !stopping.is_empty() || moves().next().is_some())
-        else {
+        let Some(app) = app else { return BTreeMap::new() };
+        let is_bound = self.is_node_bound(app);
+        if !is_bound && holds.is_empty() && stopping.is_empty() && moves().next().is_none() {
             return BTreeMap::new();
+        }
+        // A global service is not missing an instance on a node that is drained or down.
+        let awaits_node = |agent_id: &str| {
+            let agent = self.nodes.get(agent_id).filter(|_| is_bound && app.is_global);
+            agent.is_some_and(|agent| !agent.keeps_instances() && violated_constraint(agent, app).is_none())
         };
         let mut occupancy = self.occupancy(app, stopping);
         if occupancy.missing > 0 {
@@ -130,20 +142,27 @@ impl Services {
         // A ready instance may still fail while its release is monitored.
         let is_changing = self.progress.is_deployed(id) || self.projects.awaited_apps().any(|one| one == id);
         if occupancy.missing == 0 && !is_changing && transfers.is_empty() {
-            return BTreeMap::new();
+            if !is_bound {
+                return BTreeMap::new();
+            }
+            // The loop below sizes the others anew, for exactly the instances that are running.
+            holds.retain(|agent_id, _| awaits_node(agent_id));
         }
         for (agent_id, occupants) in occupancy.by_agent.iter().filter(|(_, occupants)| occupants.needs_hold) {
             let hold = holds.entry((*agent_id).to_owned()).or_default();
             cover(hold, &occupants.all, &self.growth_on(app, agent_id));
         }
         holds.retain(|agent_id, hold| {
-            let can_return =
-                self.nodes.get(agent_id).is_none_or(|agent| !agent.is_reachable || agent.keeps_instances());
+            let can_return = is_bound
+                || self
+                    .nodes
+                    .get(agent_id)
+                    .is_none_or(|agent| !agent.is_reachable || agent.keeps_instances());
             can_return && (!transfers.is_empty() || self.only_volume_elsewhere(app, &hold.host).is_none())
         });
         let is_target = |agent_id: &str| moves().any(|transfer| transfer.to.agent_id == agent_id);
         self.drop_surplus_places(
-            holds.iter_mut().filter(|(id, _)| !is_target(id)).map(|(_, hold)| hold),
+            holds.iter_mut().filter(|(id, _)| !is_target(id) && !awaits_node(id)).map(|(_, hold)| hold),
             &occupancy,
         );
         for target in moves().filter(|transfer| transfer.released.is_none()).map(|transfer| &transfer.to) {
@@ -154,6 +173,18 @@ impl Services {
         holds.retain(|_, hold| hold.places > 0);
         holds.iter_mut().for_each(|(agent_id, hold)| self.assign(hold, app, agent_id));
         holds
+    }
+
+    /// Whether an app's instances are restarted, and each can run only on the node that it is on.
+    fn is_node_bound(&self, app: &AppSpec) -> bool {
+        if !self.nodes.have_names() || app.restart == RestartPolicy::Never || self.runs_to_completion(app) {
+            return false;
+        }
+        let mut suitable = self.nodes.agents().filter(|agent| refusal(app, &agent.info, &[], &[]).is_none());
+        app.is_global
+            || keeps_data_in_one_place(app)
+            || app.named_volumes().next().is_some()
+            || !app.constraints.is_empty() && suitable.nth(1).is_none()
     }
 
     /// The number of instances before the current version of an app. Zero if that version only scaled the app.

@@ -1,10 +1,11 @@
 //! Tests of updates on a full node: a stopped instance's capacity is held for its app, and apps that must not stop an
 //! instance wait.
 
-use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning};
+use mesita_api::v1::TaskState::{TaskFailed, TaskKilled, TaskRunning, TaskUnreachable};
 use serde_json::{Value, json};
 
-use super::departures_tests::service;
+use super::AgentAvailability;
+use super::departures_tests::{Nodes, database, service};
 use super::script_tests::{Script, app, seconds};
 
 /// The room of one instance.
@@ -207,4 +208,94 @@ fn masters_of_an_earlier_version_get_no_holds() {
     assert_eq!(script.take_kills(), old);
     script.commit();
     assert_eq!(held_cpus(&script), 0);
+}
+
+/// Runs a service that needs a whole node.
+fn filling_nodes(mut service: Value) -> Nodes {
+    service["cpus"] = json!(8);
+    service["backoffSeconds"] = json!(0);
+    let mut nodes = Nodes::running(&[]);
+    nodes.script.core.set_hold_records(true);
+    nodes.script.put(&[service]);
+    nodes.start_all();
+    nodes.script.commit();
+    nodes
+}
+
+fn held_hosts(nodes: &mut Nodes) -> String {
+    nodes.script.commit();
+    nodes.script.state.capacity().iter().map(|hold| hold.host.as_str()).collect()
+}
+
+fn only_on_a(id: &str) -> Value {
+    app(id, 1, json!({ "cpus": 8, "constraints": [["hostname", "IS", "a"]] }))
+}
+
+#[test]
+fn only_services_that_cannot_change_nodes_hold_room_while_they_run() {
+    let mut never_restarted = only_on_a("/db");
+    never_restarted["labels"]["mesita/restart"] = json!("no");
+    for (service, hosts) in [
+        (only_on_a("/db"), "a"),
+        (database(&json!({})), "a"),
+        (service("/db", 1, &json!({ "global": true }), json!({})), "abc"),
+        (app("/db", 2, json!({})), ""),
+        (app("/db", 1, json!({ "constraints": [["hostname", "LIKE", "a|b"]] })), ""),
+        (never_restarted, ""),
+    ] {
+        let mut nodes = filling_nodes(service.clone());
+        assert_eq!(held_hosts(&mut nodes), hosts, "{service}");
+        nodes.script.remove("/db");
+        assert_eq!(held_hosts(&mut nodes), "", "{service}");
+    }
+}
+
+#[test]
+fn a_waiting_app_does_not_get_the_room_of_a_database_that_crashes() {
+    let mut nodes = filling_nodes(database(&json!({})));
+    nodes.script.put(&[only_on_a("/batch")]);
+    let crashed = nodes.script.tasks_of("/db");
+    nodes.report(&crashed, TaskFailed);
+    nodes.start_all();
+    assert_eq!([nodes.hosts("/db"), nodes.hosts("/batch")], ["a", ""]);
+}
+
+#[test]
+fn a_pinned_or_global_service_gets_its_room_back_after_a_drain() {
+    for service in [only_on_a("/db"), service("/db", 1, &json!({ "global": true }), json!({}))] {
+        let mut nodes = filling_nodes(service);
+        let before = nodes.hosts("/db");
+        nodes.drain("a");
+        assert_eq!(nodes.end_killed(), ["/db on a"]);
+        nodes.change("a", |agent| agent.availability = AgentAvailability::Drained);
+        nodes.script.put(&[only_on_a("/batch")]);
+        assert_eq!(held_hosts(&mut nodes), before);
+        nodes.change("a", |agent| agent.availability = AgentAvailability::Active);
+        nodes.start_all();
+        assert_eq!([nodes.hosts("/db"), nodes.hosts("/batch")], [before.as_str(), ""]);
+    }
+}
+
+#[test]
+fn a_global_service_holds_room_on_an_unreachable_node_until_that_is_removed() {
+    let mut nodes = filling_nodes(service("/db", 1, &json!({ "global": true }), json!({})));
+    let there = nodes.script.state.instances().values().filter(|instance| instance.host == "c");
+    let lost = Vec::from_iter(there.map(|instance| instance.task_id.clone()));
+    nodes.change("c", |agent| agent.is_reachable = false);
+    nodes.report(&lost, TaskUnreachable);
+    assert_eq!(held_hosts(&mut nodes), "abc");
+    nodes.remove("c");
+    assert_eq!(held_hosts(&mut nodes), "ab");
+}
+
+#[test]
+fn the_hold_of_a_database_shrinks_with_its_reservation() {
+    let mut nodes = filling_nodes(database(&json!({})));
+    let mut smaller = database(&json!({}));
+    smaller["cpus"] = json!(2);
+    nodes.script.put(&[smaller]);
+    nodes.script.commit();
+    nodes.end_killed();
+    nodes.start_all();
+    assert_eq!((held_hosts(&mut nodes).as_str(), held_cpus(&nodes.script)), ("a", 2_000));
 }

@@ -114,7 +114,9 @@ impl Services {
         let may_depart = app.is_placed() || !self.drains.agents.is_empty();
         let mut staying: BTreeMap<&str, usize> = BTreeMap::new();
         let mut changes = Vec::new();
-        for (instance, status) in self.instances_of(id).filter(|(_, one)| !one.killing && !one.is_over()) {
+        let is_running =
+            |status: &InstanceStatus| !status.killing && !status.is_over() && !status.awaits_replacement();
+        for (instance, status) in self.instances_of(id).filter(|(_, status)| is_running(status)) {
             let is_evicted = self.evicted_by(instance).is_some() || self.is_stranded(&app, status);
             let agent = self.nodes.get(&instance.agent_id).filter(|_| may_depart || is_evicted);
             let departure = agent.and_then(|agent| {
@@ -157,7 +159,7 @@ impl Services {
         instance: &Instance,
         is_drained: bool,
     ) -> Option<Departure> {
-        if app.definition.labels.contains_key(ONE_OFF) || self.is_awaited_to_complete(app.id()) {
+        if self.runs_to_completion(app) {
             return is_drained.then_some(Departure::Finishes);
         }
         let has_data = has_data_on_machine(&self.state, instance) || keeps_data_in_one_place(app);
@@ -168,11 +170,21 @@ impl Services {
         })
     }
 
+    /// Whether an app's tasks are expected to exit by themselves, like a migration.
+    pub(super) fn runs_to_completion(&self, app: &AppSpec) -> bool {
+        app.definition.labels.contains_key(ONE_OFF) || self.is_awaited_to_complete(app.id())
+    }
+
     /// The leaving instances of an app that it no longer needs.
     pub(super) fn replaced_instances(&self, id: &str) -> Vec<Arc<Instance>> {
         let statuses = || self.instances_of(id).map(|(_, status)| status).filter(|status| !status.killing);
         let mut leaving: Vec<&InstanceStatus> = statuses().filter(|status| status.is_leaving()).collect();
         let Some(target) = self.target_version(id).filter(|_| !leaving.is_empty()) else { return Vec::new() };
+        // The master is about to report these as unreachable, and they continue if their nodes return.
+        leaving.retain(|status| {
+            self.nodes.is_reachable(&status.instance.agent_id)
+                || !self.is_kept_until_replaced(&status.instance)
+        });
         leaving.sort_by_key(|status| status.health());
         // The instances of a global service do not replace each other, so their health does not matter.
         let takes_over =

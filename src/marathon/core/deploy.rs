@@ -156,7 +156,6 @@ impl Services {
         self.skip_needless_rotation(id);
         self.release_unneeded(id, effects);
         self.acknowledge_recorded_ends(id, effects);
-        self.review_pinned_losses(id);
         self.check_timeouts(id, now, effects);
         let next_image_load = self.request_image_loads(id, now.mono, effects);
         let room_search_end = self.search_room_without_offers(id, now);
@@ -222,6 +221,7 @@ impl Services {
             self.record_failure(&instance, TaskState::TaskFailed, message, now, effects);
             self.kill(&instance, now, effects);
         }
+        expunged.extend(self.replaced_unreachable_instances(id));
         for instance in expunged {
             self.propose_removal(&instance, effects);
         }

@@ -20,7 +20,7 @@ use super::host_ports::PortUsers;
 use super::in_place::OldInstances;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
-use super::matcher::{self, PortUse, Reject, explain};
+use super::matcher::{self, PortUse, Reject, RejectReason, explain};
 use super::pending_launches::Launch;
 use super::reservations::with_disks;
 use super::spread::GroupCounts;
@@ -68,6 +68,8 @@ struct Placement {
     /// The instances that its constraints take into account.
     others: Vec<Instance>,
     old: OldInstances,
+    /// The agents on which an unreachable instance may still be running. Their offers can arrive before its status.
+    unconfirmed_agents: BTreeSet<String>,
 }
 
 /// Who uses ports and volumes. All apps that are placed on the same group of offers share this.
@@ -241,7 +243,9 @@ impl Services {
         if target.is_served {
             others.retain(|instance| instance.version_ns <= target.version_ns);
         }
-        Placement { others, old: self.old_for_placing(id, &target), target }
+        let lost = self.instances_of(id).filter(|(_, status)| status.awaits_replacement());
+        let unconfirmed_agents = lost.map(|(instance, _)| instance.agent_id.clone()).collect();
+        Placement { others, old: self.old_for_placing(id, &target), unconfirmed_agents, target }
     }
 
     /// Launches one instance from an offer, if it fits. Otherwise notes the reason.
@@ -253,7 +257,7 @@ impl Services {
         missing: u32,
         now: Now,
     ) -> Option<Instance> {
-        let Placement { target, others, old } = placement;
+        let Placement { target, others, old, unconfirmed_agents } = placement;
         let SharedUse { port_users, volume_users, placed, vacancies } = shared;
         let (app, OpenOffer { offer, left, free_milli_cpus, tasks, .. }) =
             (Arc::clone(&target.app), open_offer);
@@ -265,7 +269,12 @@ impl Services {
         };
         let forbidden =
             self.condition_refusal(&app, agent_id).or_else(|| old.forbids(offer)).or(without_volumes);
-        let forbidden = forbidden.or_else(|| self.agent_refusal(target, offer, volume_users, missing, now));
+        let mut forbidden =
+            forbidden.or_else(|| self.agent_refusal(target, offer, volume_users, missing, now));
+        if unconfirmed_agents.contains(agent_id) {
+            forbidden =
+                Some(RejectReason::UnfulfilledConstraint.because("its instance there may still be running"));
+        }
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };
         let found = match forbidden {
             Some(reject) => Err(reject.into()),

@@ -147,8 +147,9 @@ impl Services {
     /// Whether an app has all the healthy instances that it can get on the agents that take tasks, and still misses some.
     pub(super) fn has_no_other_place(&self, id: &str) -> bool {
         let Some(target) = self.target_version(id) else { return true };
-        let is_starting =
-            |status: &InstanceStatus| !status.is_leaving() && !status.is_over() && !status.is_ready();
+        let is_starting = |status: &InstanceStatus| {
+            !status.is_leaving() && !status.is_over() && !status.is_inactive() && !status.is_ready()
+        };
         if self.unrecorded(id).next().is_some()
             || self.instances_of(id).any(|(_, status)| is_starting(status))
         {

@@ -51,8 +51,6 @@ pub struct Services {
     pub(super) known_apps: KnownApps,
     /// Apps with a damaged definition that the run loop has not reported to the operator yet.
     pub(super) unreported_damage: BTreeSet<String>,
-    /// Apps with an unreachable instance that no other node could run.
-    pub(super) pinned_losses: BTreeSet<String>,
     /// Instance ids by task id.
     pub(super) by_task: BTreeMap<String, String>,
     /// Apps that the next [`Services::settle`] compares with their desired state.
@@ -122,7 +120,6 @@ impl Services {
             unreported_damage: BTreeSet::new(),
             by_task: BTreeMap::new(),
             dirty_apps: BTreeSet::new(),
-            pinned_losses: BTreeSet::new(),
             timers: Deadlines::default(),
             link: MasterLink::new(state.framework_id()),
             nodes: Nodes::default(),

@@ -1,5 +1,9 @@
 //! Tasks on unreachable agents (Marathon's `unreachableStrategy`).
+//!
+//! With the default strategy, an instance without data is replaced immediately. On nodes, the framework keeps its record
+//! until the replacement is ready, because the instance may still be running. If its node returns first, it continues.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +17,6 @@ use mesita_state::{Command, Instance, State};
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
-use super::placement_failure::refusal;
 use super::state::Services;
 
 /// Upper limit of the times in an `unreachableStrategy`.
@@ -39,6 +42,8 @@ pub(super) struct UnreachableDeadlines {
     pub(super) expunge_at: Option<Mono>,
     /// The task no longer counts as an instance of its app, so the framework replaces it.
     pub(super) inactive: bool,
+    /// The framework forgets the task when another one has replaced it, instead of at a deadline.
+    pub(super) awaits_replacement: bool,
 }
 
 /// The times after which an unreachable task is inactive, and is expunged, as its app says. `None` if never.
@@ -60,13 +65,12 @@ impl Services {
     /// Handles the report that a task's agent is unreachable. Returns whether the instance waits for the agent.
     pub(super) fn on_unreachable(&mut self, instance: &Instance, update: &v1::TaskStatus, now: Now) -> bool {
         let limits = self.limits(instance);
-        if self.is_pinned(instance) {
-            self.pinned_losses.insert(instance.app_id.clone());
-        }
+        let awaits_replacement = self.is_kept_until_replaced(instance);
+        let is_expunged = !awaits_replacement && limits.is_some_and(|(_, expunge)| expunge.is_zero());
         let keeps_volumes = self.keeps_volumes_for_successor(instance);
         let Some(status) = self.status_mut(instance) else { return false };
         // If the task should end anyway, the framework kills it when its agent comes back.
-        if status.killing && !keeps_volumes || limits.is_some_and(|(_, expunge)| expunge.is_zero()) {
+        if status.killing && !keeps_volumes || is_expunged {
             return false;
         }
         let since = update.unreachable_time.as_ref().map(|time| Timestamp::from_nanos(time.nanoseconds));
@@ -78,9 +82,13 @@ impl Services {
         status.unreachable.get_or_insert_with(|| UnreachableDeadlines {
             since,
             inactive_at: limits.map(|(inactive, _)| at(inactive)),
-            expunge_at: limits.map(|(_, expunge)| at(expunge)),
-            inactive: false,
+            expunge_at: limits.filter(|_| !awaits_replacement).map(|(_, expunge)| at(expunge)),
+            inactive: awaits_replacement,
+            awaits_replacement,
         });
+        if status.awaits_replacement() {
+            status.departure = None;
+        }
         if self.nodes.is_reachable(&instance.agent_id) {
             self.link.note_doubtful_loss(now.mono);
         }
@@ -96,42 +104,39 @@ impl Services {
             Some(app) if has_default_strategy(app) && is_bound_by_volumes(&self.state, instance) => self
                 .is_bound_only_by_unnamed_volumes(instance)
                 .then_some((UNNAMED_VOLUME_TIMEOUT, UNNAMED_VOLUME_TIMEOUT)),
-            _ if self.is_pinned(instance) => None,
             app => limits_of_app(app),
         }
     }
 
-    /// Whether constraints rule out every other node. Giving the instance up would then only restart it when its node
-    /// returns, although it may have been running all along.
-    fn is_pinned(&self, instance: &Instance) -> bool {
-        let app = self
-            .app(&instance.app_id)
-            .filter(|app| has_default_strategy(app) && !app.is_global && app.instances() > 0);
-        let Some(app) = app.filter(|app| !app.constraints.is_empty() && self.nodes.have_names()) else {
+    /// Whether an instance stays recorded, if its node becomes unreachable, until another one has replaced it.
+    pub(super) fn is_kept_until_replaced(&self, instance: &Instance) -> bool {
+        let Some(app) = self.status_of(instance).and_then(|status| status.app.as_deref()) else {
             return false;
         };
-        let mut others = self.nodes.active().filter(|agent| agent.id() != instance.agent_id).peekable();
-        !has_data_on_machine(&self.state, instance)
-            && others.peek().is_some()
-            && others.all(|agent| refusal(app, &agent.info, &[], &[]).is_some())
+        self.nodes.have_names()
+            && has_default_strategy(app)
+            && app.relaunch_timeout().is_none()
+            && !self.runs_to_completion(app)
+            && !has_data_on_machine(&self.state, instance)
     }
 
-    /// Gives up the unreachable instances of an app that waited only for lack of another node, if that no longer applies.
-    pub(super) fn review_pinned_losses(&mut self, id: &str) {
-        if !self.pinned_losses.remove(id) {
-            return;
-        }
-        let lost = self.instances_of(id).filter(|(_, status)| status.unreachable.is_some());
-        for instance in Vec::from_iter(lost.map(|(instance, _)| Arc::clone(instance))) {
-            if self.is_pinned(&instance) {
-                self.pinned_losses.insert(id.to_owned());
-            } else if self.limits(&instance).is_some_and(|(_, expunge)| expunge.is_zero())
-                && let Some(deadlines) = self.status_mut(&instance).and_then(|one| one.unreachable.as_mut())
-            {
-                deadlines.inactive_at = Some(Mono::default());
-                deadlines.expunge_at = Some(Mono::default());
-            }
-        }
+    /// The instances that await a replacement, and that the app would no longer use if their nodes returned.
+    pub(super) fn replaced_unreachable_instances(&self, id: &str) -> Vec<Arc<Instance>> {
+        let statuses = || self.instances_of(id).map(|(_, status)| status);
+        let mut lost: Vec<&InstanceStatus> = statuses().filter(|one| one.awaits_replacement()).collect();
+        let Some(definitions) = self.definitions(id).filter(|_| !lost.is_empty()) else { return Vec::new() };
+        let app = &definitions.current.app;
+        let ready = statuses().filter(|status| status.is_ready() && !status.is_leaving()).count();
+        // The instances of a global service do not replace each other.
+        let missing = if app.is_global && app.instances() > 0 {
+            lost.len()
+        } else {
+            app.instances().saturating_sub(ready)
+        };
+        lost.sort_by_key(|status| Reverse((status.instance.version_ns, status.instance.staged_ns)));
+        let current =
+            lost.iter().filter(|status| status.instance.version_ns >= definitions.config_ns).count();
+        lost.iter().skip(missing.min(current)).map(|status| Arc::clone(&status.instance)).collect()
     }
 
     /// Whether an instance waits for its machine only for [`UNNAMED_VOLUME_TIMEOUT`].
@@ -188,7 +193,9 @@ impl Services {
                      lost, {}",
                     loss_advice(self, volume)
                 ),
-                None if self.is_pinned(instance) => "; no other node satisfies its constraints".to_owned(),
+                None if unreachable.awaits_replacement => {
+                    "; it will keep running if that node returns before it is replaced".to_owned()
+                }
                 None => String::new(),
             };
             let (task_id, since) = (&instance.task_id, unreachable.since);
@@ -220,6 +227,11 @@ fn is_on_machine_of(state: &State, volume: &str, instance: &Instance) -> bool {
 }
 
 impl InstanceStatus {
+    /// Whether the task is unreachable, and is recorded only because it has no replacement yet.
+    pub(super) fn awaits_replacement(&self) -> bool {
+        !self.is_over() && self.unreachable.is_some_and(|unreachable| unreachable.awaits_replacement)
+    }
+
     /// Whether the task waited for its agent because of its volumes, and a user has given one of these up or restored it
     /// elsewhere. If the task came back, it would go on with an old copy.
     pub(super) fn has_lost_volumes(&self, state: &State) -> bool {

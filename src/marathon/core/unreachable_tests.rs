@@ -1,11 +1,11 @@
 //! Tests of tasks on unreachable agents.
 
 use mesita_api::v1;
-use mesita_api::v1::TaskState::{TaskGoneByOperator, TaskRunning, TaskUnreachable};
+use mesita_api::v1::TaskState::{TaskGone, TaskGoneByOperator, TaskRunning, TaskUnreachable};
 use mesita_api::v1::scheduler::{Event, call, event};
 use serde_json::json;
 
-use super::departures_tests::Nodes;
+use super::departures_tests::{Nodes, service};
 use super::script_tests::{Script, app, seconds};
 
 fn unreachable(strategy: serde_json::Value) -> (Script, String) {
@@ -103,8 +103,9 @@ fn pinned_and_cut_off() -> (Nodes, Vec<String>) {
 fn a_task_that_no_other_node_could_run_survives_an_outage() {
     let (mut nodes, tasks) = pinned_and_cut_off();
     let reasons = nodes.script.core.reasons("/web", nodes.script.now.mono).concat();
-    assert!(reasons.contains("no other node satisfies its constraints"), "{reasons}");
+    assert!(reasons.contains("it will keep running if that node returns"), "{reasons}");
     nodes.change("a", |agent| agent.is_reachable = true);
+    assert_eq!(nodes.launch(), [""; 0], "the node's offer has arrived before the status of its task");
     nodes.report(&tasks, TaskRunning);
     assert_eq!((nodes.start_all(), nodes.script.take_kills()), (Vec::new(), Vec::new()));
     assert_eq!(nodes.script.tasks_of("/web"), tasks);
@@ -131,4 +132,79 @@ fn such_a_task_is_given_up_when_its_service_is_moved_or_stopped() {
         let tasks = nodes.script.tasks_of("/web");
         assert!(tasks.len() == count && !tasks.contains(&lost[0]), "{tasks:?}");
     }
+}
+
+#[test]
+fn such_a_task_starts_again_if_its_node_returns_without_it() {
+    let (mut nodes, lost) = pinned_and_cut_off();
+    nodes.change("a", |agent| agent.is_reachable = true);
+    nodes.launch();
+    nodes.script.take_calls(call::Type::Revive);
+    nodes.report(&lost, TaskGone);
+    nodes.script.run_for(seconds(10));
+    assert!(!nodes.script.take_calls(call::Type::Revive).is_empty(), "it has declined the node's offer");
+    assert_eq!(nodes.start_all().len(), 1);
+    assert_eq!(nodes.hosts("/web"), "a");
+}
+
+/// Makes a node unreachable, and returns its tasks.
+fn cut_off(nodes: &mut Nodes, host: &str) -> Vec<String> {
+    let there = nodes.script.state.instances().values().filter(|instance| instance.host == host);
+    let tasks: Vec<String> = there.map(|instance| instance.task_id.clone()).collect();
+    nodes.change(host, |agent| agent.is_reachable = false);
+    nodes.report(&tasks, TaskUnreachable);
+    tasks
+}
+
+fn reconnect(nodes: &mut Nodes, host: &str, tasks: &[String]) {
+    nodes.change(host, |agent| agent.is_reachable = true);
+    nodes.report(tasks, TaskRunning);
+}
+
+#[test]
+fn a_returning_task_stops_only_if_its_replacement_is_running() {
+    let mut nodes = Nodes::running(&[app("/web", 1, json!({}))]);
+    let lost = cut_off(&mut nodes, "a");
+    let starting = nodes.launch();
+    assert_eq!(starting.len(), 1);
+    reconnect(&mut nodes, "a", &lost);
+    assert_eq!(nodes.end_killed(), ["/web on b"]);
+
+    cut_off(&mut nodes, "a");
+    nodes.start_all();
+    assert_eq!(nodes.hosts("/web"), "b");
+    reconnect(&mut nodes, "a", &lost);
+    assert_eq!(nodes.script.take_kills(), lost);
+}
+
+#[test]
+fn an_app_keeps_no_more_unreachable_tasks_than_it_is_missing() {
+    let mut nodes = Nodes::running(&[app("/web", 1, json!({}))]);
+    cut_off(&mut nodes, "a");
+    nodes.launch();
+    cut_off(&mut nodes, "b");
+    assert_eq!(nodes.script.tasks_of("/web").len(), 1);
+}
+
+#[test]
+fn a_global_service_keeps_its_task_through_an_outage_that_blocks_no_update() {
+    let global = |version: u32| {
+        service("/agent", 1, &json!({ "global": true }), json!({ "env": { "V": version.to_string() } }))
+    };
+    let mut nodes = Nodes::running(&[global(1)]);
+    let before = nodes.script.tasks_of("/agent");
+    let lost = cut_off(&mut nodes, "c");
+    assert!(nodes.script.core.is_done("/agent"));
+    reconnect(&mut nodes, "c", &lost);
+    assert_eq!((nodes.start_all(), nodes.script.take_kills()), (Vec::new(), Vec::new()));
+    assert_eq!(nodes.script.tasks_of("/agent"), before);
+
+    cut_off(&mut nodes, "c");
+    nodes.script.put(&[global(2)]);
+    for _ in 0..4 {
+        nodes.start_all();
+        nodes.end_killed();
+    }
+    assert_eq!(nodes.hosts("/agent"), "ab");
+    assert!(nodes.script.core.is_done("/agent"));
 }

@@ -100,6 +100,12 @@ impl Services {
             // Other apps have left room for this instance as if it had exited.
             self.demand.on_relaxed_requirements();
         }
+        if state != TaskState::TaskUnreachable
+            && self.status_of(instance).is_some_and(InstanceStatus::awaits_replacement)
+        {
+            // The app has declined the offers of that agent.
+            self.demand.on_relaxed_requirements();
+        }
         let Some(status) = self.status_mut(instance) else { return };
         status.confirmed = status.pod_tasks.are_confirmed();
         let waits = state == TaskState::TaskUnreachable && self.on_unreachable(instance, &update, now);

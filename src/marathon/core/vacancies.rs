@@ -118,12 +118,16 @@ impl Services {
             let used: Vec<Arc<AppSpec>> =
                 self.occupants(hold).filter_map(|one| one.app.clone()).chain(launching).collect();
             let unused = hold.unused(used.iter().map(|app| &app.resources));
+            let places = (hold.places as usize).saturating_sub(used.len());
+            if places == 0 && unused.amounts.is_empty() {
+                continue;
+            }
             let app = &definitions.current.app;
             let agent = self.nodes.get(&hold.agent_id).filter(|agent| agent.takes_tasks());
             vacancies.0.entry(hold.agent_id.clone()).or_default().push(Vacancy {
                 app: Arc::clone(app),
                 is_agent_usable: agent.is_some_and(|agent| violated_constraint(agent, app).is_none()),
-                places: (hold.places as usize).saturating_sub(used.len()),
+                places,
                 quota: unused.amounts.clone(),
                 unused,
             });

@@ -146,7 +146,7 @@ fn a_move_and_a_restore_hold_the_room_of_the_stopped_service() {
     nodes.stop_for_move();
     assert_eq!(held(&nodes), "ab", "the service returns to the source if the last copy fails");
     nodes.obey(5);
-    assert_eq!([nodes.hosts("/db"), held(&nodes)], ["b", ""]);
+    assert_eq!([nodes.hosts("/db"), held(&nodes)], ["b", "b"]);
 
     let volume = || "data".to_owned();
     let backup = TransferRequest::Backup {
@@ -172,7 +172,7 @@ fn a_move_and_a_restore_hold_the_room_of_the_stopped_service() {
     }
     assert_eq!(held(&nodes), "b");
     nodes.obey(5);
-    assert_eq!([nodes.hosts("/db"), held(&nodes)], ["b", ""]);
+    assert_eq!([nodes.hosts("/db"), held(&nodes)], ["b", "b"]);
 }
 
 #[test]
@@ -382,4 +382,31 @@ fn the_automatic_rebalancing_moves_one_instance_in_each_interval() {
         nodes.hosts("/web").matches('c').count()
     };
     assert_eq!([55, 20, 60, 200].map(|duration| on_c(&mut nodes, duration)), [0, 1, 2, 2]);
+}
+
+#[test]
+fn a_move_whose_service_cannot_start_can_be_canceled_and_reversed() {
+    let mut nodes = with_database();
+    nodes.stop_for_move();
+    nodes.answer(&DONE);
+    assert_eq!(nodes.transfer(1)["phase"], "starting");
+    let refusal = nodes.begin(move_to("node-a")).expect_err("locked").to_string();
+    assert!(refusal.contains("`mesita volume cancel 1`"), "{refusal}");
+
+    nodes.ask(&OperationRequest::Cancel(1)).expect("canceled");
+    let ended = nodes.transfer(1);
+    assert_eq!(ended["phase"], "failed", "`cancelled` would say that the data has not moved");
+    assert_eq!(ended["problem"], "the data is now on node-b, but the wait for its services was canceled");
+    assert!(nodes.ask(&OperationRequest::Cancel(1)).is_err());
+    nodes.begin(move_to("node-a")).expect("begun");
+    nodes.obey(10);
+    assert_eq!((nodes.hosts("/db").as_str(), &nodes.transfer(2)["phase"]), ("a", &json!("done")));
+}
+
+#[test]
+fn a_volume_does_not_move_to_a_node_without_docker() {
+    let mut nodes = with_database();
+    nodes.change("b", |agent| agent.conditions.lacks_engine = true);
+    let refusal = nodes.begin(move_to("node-b")).expect_err("rejected").to_string();
+    assert!(refusal.contains("node-b does not run Docker"), "{refusal}");
 }
