@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::core::expected_exit::ExpectedExit;
+use crate::core::allowed_exit::AllowedExit;
 use crate::core::schedule::{Action, FaultKind, Schedule};
 use crate::error::HostError;
 use crate::host::Host;
@@ -238,7 +238,7 @@ async fn with_fault(
                 hosts
                     .0
                     .replicas_on(number)
-                    .for_each(|replica| replica.expect_exit(ExpectedExit::FullDisk { freed }));
+                    .for_each(|replica| replica.allow_exit(AllowedExit::FullDisk { freed }));
             };
             excuse_all(None);
             host.fill_disk()?;
@@ -256,8 +256,8 @@ fn restart_after_full_disks(hosts: &Hosts) -> Result<(), HostError> {
     for replica in hosts.0.replicas() {
         let run = replica.run();
         let is_victim = matches!(
-            (run.phase, run.intent, run.expected_exit),
-            (Phase::Exited { .. }, Intent::Killed, Some(ExpectedExit::FullDisk { .. }))
+            (run.phase, run.intent, run.allowed_exit),
+            (Phase::Exited { .. }, Intent::Killed, Some(AllowedExit::FullDisk { .. }))
         );
         if is_victim && hosts.0.running_host(replica.definition.host).is_ok() {
             replica.start(&hosts.0)?;

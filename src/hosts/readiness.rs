@@ -142,7 +142,7 @@ async fn check(shared: &Shared, replica: &Replica, run: Run) -> Result<(), Pendi
         return Ok(());
     }
     let host = shared.running_host(definition.host).map_err(Pending::Host)?;
-    let is_exiting = run.expected_exit.is_some_and(|expected| expected.predicts_exit(shared.history.now()));
+    let is_exiting = run.allowed_exit.is_some_and(|allowed| allowed.predicts_exit(shared.history.now()));
     if is_exiting || run.intent != Intent::Run || !matches!(run.phase, Phase::Running { .. }) {
         return Err(Pending::Exiting);
     }

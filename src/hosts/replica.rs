@@ -18,7 +18,7 @@ use nix::sys::signal::Signal;
 
 use crate::command::Invocation;
 use crate::core::addresses::host_name;
-use crate::core::expected_exit::{ExpectedExit, is_fatal};
+use crate::core::allowed_exit::{AllowedExit, is_fatal};
 use crate::core::log::{Log, LogMark};
 use crate::core::timeline::exit_of;
 use crate::error::HostError;
@@ -60,7 +60,7 @@ pub(crate) struct Replica {
 pub(crate) struct Run {
     pub(crate) phase: Phase,
     pub(crate) intent: Intent,
-    pub(crate) expected_exit: Option<ExpectedExit>,
+    pub(crate) allowed_exit: Option<AllowedExit>,
     pub(crate) is_paused: bool,
     pub(crate) started: Mono,
     pub(crate) log_start: LogMark,
@@ -81,7 +81,7 @@ pub(crate) enum Phase {
 /// What the test expects of a replica, and therefore what its exit means.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Intent {
-    /// An exit without an [`ExpectedExit`] is a crash.
+    /// An exit without an [`AllowedExit`] is a crash.
     #[default]
     Run,
     /// A fault has ended it, and `wait_healthy` restarts it.
@@ -238,9 +238,9 @@ impl Replica {
     fn classify_exit(&self, code: i32, now: Mono) -> bool {
         let mut run = lock(&self.run);
         let has_completed = code == 0 && self.definition.may_complete;
-        match run.expected_exit.filter(|expected| expected.explains_exit(code, now)) {
+        match run.allowed_exit.filter(|allowed| allowed.explains_exit(code, now)) {
             _ if run.intent != Intent::Run => return is_fatal(code),
-            None | Some(ExpectedExit::FullDisk { .. }) if has_completed => {}
+            None | Some(AllowedExit::FullDisk { .. }) if has_completed => {}
             Some(_) => run.intent = Intent::Killed,
             None => return true,
         }
@@ -261,10 +261,10 @@ impl Replica {
     }
 
     /// Declares that the running process may exit because of a fault.
-    pub(crate) fn expect_exit(&self, expected_exit: ExpectedExit) {
+    pub(crate) fn allow_exit(&self, allowed_exit: AllowedExit) {
         let mut run = lock(&self.run);
         if matches!(run.phase, Phase::Running { .. }) {
-            run.expected_exit = Some(expected_exit);
+            run.allowed_exit = Some(allowed_exit);
         }
     }
 

@@ -10,7 +10,7 @@ use std::{fmt, fs};
 use nix::sys::signal::Signal;
 
 use crate::command::Output;
-use crate::core::expected_exit::ExpectedExit;
+use crate::core::allowed_exit::AllowedExit;
 use crate::core::log::{Line, LogMark, MAX_LOG_BYTES};
 use crate::error::HostError;
 use crate::host::Host;
@@ -311,7 +311,7 @@ impl Service {
             match parsed {
                 Signal::SIGKILL => replica.expect_exit(Intent::Killed),
                 Signal::SIGTERM | Signal::SIGINT | Signal::SIGQUIT => {
-                    replica.expect_exit(ExpectedExit::Signal {
+                    replica.allow_exit(AllowedExit::Signal {
                         number: parsed as i32,
                         sent: self.shared.history.now(),
                     });

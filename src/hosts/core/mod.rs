@@ -1,7 +1,7 @@
 //! Decision logic, without clocks or I/O.
 
 pub(crate) mod addresses;
-pub(crate) mod expected_exit;
+pub(crate) mod allowed_exit;
 pub(crate) mod log;
 pub(crate) mod placeholders;
 pub(crate) mod placement;

@@ -17,14 +17,14 @@ pub(crate) fn is_fatal(code: i32) -> bool {
 
 /// Why an exit would not be a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExpectedExit {
+pub(crate) enum AllowedExit {
     /// The test has sent a signal that usually terminates a program.
     Signal { number: i32, sent: Mono },
     /// A nemesis has filled the disk. `freed` is `None` while it is full.
     FullDisk { freed: Option<Mono> },
 }
 
-impl ExpectedExit {
+impl AllowedExit {
     pub(crate) fn explains_exit(self, code: i32, now: Mono) -> bool {
         match self {
             // A graceful shutdown may take any time.
@@ -53,7 +53,7 @@ mod tests {
     fn a_survived_signal_explains_only_a_graceful_exit() {
         let sent = Mono::default();
         let late = sent.after(REACTION_TIME);
-        let term = ExpectedExit::Signal { number: 15, sent };
+        let term = AllowedExit::Signal { number: 15, sent };
         assert!(term.predicts_exit(sent) && term.explains_exit(2, sent));
         assert!(!term.predicts_exit(late) && !term.explains_exit(134, sent));
         assert_eq!([0, 143, 1, 139].map(|code| term.explains_exit(code, late)), [true, true, false, false]);
@@ -63,8 +63,8 @@ mod tests {
     fn a_full_disk_explains_exits_until_shortly_after_it_has_space_again() {
         let start = Mono::default();
         let late = start.after(REACTION_TIME);
-        assert!(ExpectedExit::FullDisk { freed: None }.explains_exit(1, late));
-        let freed = ExpectedExit::FullDisk { freed: Some(start) };
+        assert!(AllowedExit::FullDisk { freed: None }.explains_exit(1, late));
+        let freed = AllowedExit::FullDisk { freed: Some(start) };
         assert!(freed.explains_exit(1, start) && !freed.explains_exit(1, late));
         assert!(!freed.predicts_exit(start));
         assert_eq!([134, 135, 139].map(|code| freed.explains_exit(code, start)), [true, true, false]);
