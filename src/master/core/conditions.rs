@@ -48,7 +48,7 @@ impl ReportedConditions {
     }
 
     fn note(&mut self, id: &AgentId, conditions: Conditions) {
-        if self.recorded.get(id).unwrap_or(&Conditions::default()) == &conditions {
+        if self.recorded.get(id).cloned().unwrap_or_default() == conditions {
             self.unrecorded.remove(id);
         } else {
             self.unrecorded.insert(id.clone(), conditions);
