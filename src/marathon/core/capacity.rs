@@ -150,6 +150,7 @@ impl Services {
         }
         for (agent_id, occupants) in occupancy.by_agent.iter().filter(|(_, occupants)| occupants.needs_hold) {
             let hold = holds.entry((*agent_id).to_owned()).or_default();
+            (*agent_id).clone_into(&mut hold.agent_id);
             cover(hold, &occupants.all, &self.growth_on(app, agent_id));
         }
         holds.retain(|agent_id, hold| {
