@@ -141,11 +141,12 @@ impl Services {
         }
         // A ready instance may still fail while its release is monitored.
         let is_changing = self.progress.is_deployed(id) || self.projects.awaited_apps().any(|one| one == id);
-        if occupancy.missing == 0 && !is_changing && transfers.is_empty() {
-            if !is_bound {
+        if occupancy.missing == 0 && transfers.is_empty() {
+            if !is_bound && !is_changing {
                 return BTreeMap::new();
             }
-            // The loop below sizes the others anew, for exactly the instances that are running.
+            // The loop below recreates the other holds for exactly the instances that are running. Another service of the
+            // release may be waiting for the difference.
             holds.retain(|agent_id, _| awaits_node(agent_id));
         }
         for (agent_id, occupants) in occupancy.by_agent.iter().filter(|(_, occupants)| occupants.needs_hold) {

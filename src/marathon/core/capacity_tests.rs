@@ -299,3 +299,25 @@ fn the_hold_of_a_database_shrinks_with_its_reservation() {
     nodes.start_all();
     assert_eq!((held_hosts(&mut nodes).as_str(), held_cpus(&nodes.script)), ("a", 2_000));
 }
+
+#[test]
+fn a_release_can_shrink_one_service_to_grow_another() {
+    let sized = |id: &str, cpus: u32| {
+        let mut service = stop_first(cpus);
+        service["id"] = json!(id);
+        service["cpus"] = json!(cpus);
+        service
+    };
+    let (mut script, _) = Script::running(&[sized("/shop/grows", 1), sized("/shop/shrinks", 3)]);
+    script.core.set_hold_records(true);
+    script.put(&[sized("/shop/grows", 3), sized("/shop/shrinks", 1)]);
+    script.commit();
+    for task in script.take_kills() {
+        report(&mut script, &task, TaskKilled);
+    }
+    let launched = offer(&mut script, "cpus:4;mem:32;ports:[31000-31999]");
+    assert_eq!(launched, script.tasks_of("/shop/shrinks"));
+    assert_eq!(script.tasks_of("/shop/grows"), [""; 0], "a rollback may still need the room");
+    report(&mut script, &launched[0], TaskRunning);
+    assert_eq!(offer(&mut script, "cpus:3;mem:16;ports:[31000-31999]").len(), 1);
+}
