@@ -123,8 +123,14 @@ fn differing_parts(old: &str, new: &str) -> (String, String) {
 
 /// The fields that differ between the definition that runs and a new one.
 pub(crate) fn compare(old: &App, new: &App) -> Vec<FieldChange> {
+    let specs = [old, new].map(|app| AppSpec::new(app.clone()));
+    let is_global = specs.iter().all(|spec| spec.deploy.global && spec.instances() > 0);
     // The replicas that come or go show a change of their number.
-    let [mut old, mut new] = [old, new].map(|app| AppSpec::new(app.clone()).without_replica_count());
+    let [mut old, mut new] = specs.map(|spec| spec.without_replica_count());
+    if is_global {
+        // The cluster reports one instance for each node.
+        new.instances = old.instances;
+    }
     // `FieldChange::of_moved_tag` shows what this label means.
     for app in [&mut old, &mut new] {
         app.labels.remove(RELEASE_IMAGE);
@@ -405,6 +411,14 @@ mod tests {
         let named = app(&container("x", &[], 80, 9_000));
         assert_eq!(texts(&chosen, &named), ["ports changed"]);
         assert_eq!(texts(&named, &open), ["ports changed"]);
+    }
+
+    #[test]
+    fn the_number_of_nodes_is_not_a_change_of_a_global_service() {
+        let labels = json!({ "mesita/deploy": json!({ "global": true }).to_string() });
+        let global = |instances: u32| app(&json!({ "instances": instances, "labels": labels }));
+        assert_eq!(texts(&global(4), &global(1)), [""; 0]);
+        assert_eq!(texts(&global(0), &global(1)), ["instances: 0 -> 1"]);
     }
 
     #[test]
