@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::resources::Resources;
-use mesita_base::id::{AgentId, FrameworkId, TaskId};
+use mesita_base::id::{AgentId, FrameworkId, OfferId, TaskId};
+use mesita_base::time::Now;
 use mesita_registry::core::State as Registry;
 use mesita_state::{CapacityHold, CapacityHolds};
 
+use super::io::Effect;
 use super::state::Master;
 use super::tasks::Task;
 use crate::allocator::AgentHolds;
@@ -25,6 +27,8 @@ pub(super) struct HoldIndex {
     by_agent: BTreeMap<AgentId, BTreeMap<String, Arc<CapacityHold>>>,
     /// The agents whose holds or tasks have changed in a way that the allocator does not notice.
     changed: BTreeSet<AgentId>,
+    /// The agents with a new or changed hold, whose resources other frameworks may have in open offers.
+    newly_held: BTreeSet<AgentId>,
 }
 
 impl HoldIndex {
@@ -54,13 +58,19 @@ impl Master {
             if of_agent.is_empty() {
                 index.by_agent.remove(&agent_id);
             }
+            if hold.is_some() {
+                index.newly_held.insert(agent_id.clone());
+            }
             index.changed.insert(agent_id);
         }
         index.seen.clone_from(services.capacity());
     }
 
     /// Updates the allocator's holds on the agents where something has changed.
-    pub(super) fn update_holds(&mut self) {
+    pub(super) fn update_holds(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        for agent_id in std::mem::take(&mut self.holds.newly_held) {
+            self.rescind_held(&agent_id, now, effects);
+        }
         let mut changed = std::mem::take(&mut self.holds.changed);
         if !self.holds.by_agent.is_empty() {
             let with_holds =
@@ -69,6 +79,22 @@ impl Master {
         }
         for agent_id in changed {
             self.allocator.set_holds(&agent_id, self.holds_on(&agent_id));
+        }
+    }
+
+    /// Rescinds the offers of other frameworks that contain held resources. The target of a volume move is held while it
+    /// is free, so a slow framework could otherwise still fill it.
+    fn rescind_held(&mut self, agent_id: &AgentId, now: Now, effects: &mut Vec<Effect>) {
+        let Some(holds) = self.holds_on(agent_id) else { return };
+        let Some(agent) = self.agents.get(agent_id) else { return };
+        let is_contested = |id: &&OfferId| {
+            self.offers.get(id).is_some_and(|offer| {
+                let mut held = holds.ready.iter().flat_map(|hold| hold.amounts.keys());
+                offer.framework_id != holds.framework_id && held.any(|name| offer.resources.milli(name) > 0)
+            })
+        };
+        for id in Vec::from_iter(agent.offers.iter().filter(is_contested).cloned()) {
+            self.rescind(&id, None, now, effects);
         }
     }
 

@@ -10,7 +10,7 @@ use mesita_registry::core::{Change, Command};
 use mesita_state::CapacityHold;
 
 use super::io::Effect;
-use super::script_tests::{Script, again, framework_info, in_roles, offers};
+use super::script_tests::{Script, again, events, framework_info, in_roles, offers};
 
 const SERVICES: u64 = 1;
 const BATCH: u64 = 2;
@@ -76,6 +76,18 @@ fn freed_resources_go_only_to_their_holder() {
     assert_eq!(cpus(&effects, BATCH), 3_000, "a hold costs nothing while its task is running");
     assert_eq!(cpus(&cluster.stop_task(), BATCH), 0);
     assert_eq!(cpus(&cluster.call(call::Type::Revive), SERVICES), 1_000);
+}
+
+#[test]
+fn a_hold_of_free_resources_takes_them_out_of_an_open_offer() {
+    let mut cluster = Cluster::new(framework_info(60.0));
+    assert_eq!(cpus(&cluster.script.subscribe(BATCH, framework_info(60.0)), BATCH), 3_000);
+    let rescinded = |effects: &[Effect]| events(effects, BATCH).iter().any(|event| event.rescind.is_some());
+    assert!(!rescinded(&cluster.hold("*", 1, 1_000)), "its task is using all of that hold");
+    let mut effects = cluster.hold("*", 2, 3_000);
+    assert!(rescinded(&effects));
+    effects.extend(cluster.script.pass(2));
+    assert_eq!(cpus(&effects, BATCH), 1_000);
 }
 
 #[test]

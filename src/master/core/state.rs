@@ -193,7 +193,7 @@ impl Master {
         self.record_conditions(effects);
         self.allocator.set_awaits_agents(!self.agents.awaited().is_empty());
         self.expire_offers(now, effects);
-        self.update_holds();
+        self.update_holds(now, effects);
         self.make_offers(now, effects);
         self.watch_maintenance(now, effects);
         self.count_effects(effects.get(first..).unwrap_or_default());
