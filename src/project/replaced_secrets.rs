@@ -52,7 +52,7 @@ impl ReplacedSecrets {
         match self.repair(services, release, reporter).await {
             Ok(None) => error,
             Ok(Some(number)) => error.hint(format!(
-                "restored the previous value of {names}; {} was rolled back to release {number}",
+                "this command has since restored the previous value of {names}; {} was rolled back to release {number}",
                 release.project
             )),
             Err(problem) => error.hint(format!(

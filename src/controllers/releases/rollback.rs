@@ -14,7 +14,7 @@ use mesita_api::projects::{
     Apply, Goal, Monitoring, ProjectChange, ReleaseFailure, Rollback, ServiceAction, ServiceDefinition,
     Verdict,
 };
-use mesita_definitions::{AppSpec, DependencyCondition};
+use mesita_definitions::{AppSpec, DependencyCondition, needed_secrets};
 use mesita_state::{EndRelease, Operation, ReleaseRecord, project_group};
 use serde_json::json;
 
@@ -81,6 +81,7 @@ impl<'a> ReleaseDraft<'a> {
                 self.warn_of_mounts(service);
             }
             if action != ServiceAction::Keep {
+                self.check_secrets_exist(service, target.number)?;
                 // The service must become healthy, but need not prove that for a period.
                 monitoring.periods_ms.insert(service.id().to_owned(), 0);
             }
@@ -120,6 +121,20 @@ impl<'a> ReleaseDraft<'a> {
                 format!("{problem}; releases available for rollback: {}", kept.join(", "))
             })
         })
+    }
+
+    /// Rejects a definition whose secret has been removed. Its instances could not start, and a route without its password
+    /// file would close immediately.
+    fn check_secrets_exist(&self, service: &AppSpec, release: u64) -> Result<(), MarathonError> {
+        let is_missing = |name: &&str| self.state.secrets().get(name).is_none();
+        match needed_secrets(&service.definition).find(is_missing) {
+            None => Ok(()),
+            Some(secret) => Err(MarathonError::BadRequest(format!(
+                "cannot roll back: in release {release}, {} uses the secret {secret}, which no longer exists; run \
+                 `mesita secret set {secret}` first",
+                name_of(service)
+            ))),
+        }
     }
 
     /// Applies the recorded definition of one service. It runs afterwards, even if it was stopped then.

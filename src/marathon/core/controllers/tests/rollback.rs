@@ -314,6 +314,15 @@ fn a_rollback_keeps_the_instance_that_works_with_the_earlier_value_of_a_secret()
 }
 
 #[test]
+fn a_rollback_to_a_release_whose_secret_was_removed_changes_nothing() {
+    let mut script = with_changed_secret();
+    script.deploy(&deployment(&[web("without", &[])], false));
+    script.apply(Command::Secrets(SecretChange::Remove { name: "shop/key".to_owned() }));
+    let refusal = script.refusal_of(&rollback(Some(2)));
+    assert!(refusal.contains("web uses the secret shop/key, which no longer exists"), "{refusal}");
+}
+
+#[test]
 fn a_failed_release_names_the_changed_secret_that_its_rollback_leaves() {
     for command in ["good", "bad"] {
         let mut script = with_changed_secret();
