@@ -20,6 +20,13 @@ pub fn routed_address(rules: &RouteRules) -> Option<Url> {
     Url::parse(&rules.forward_auth.as_ref()?.address).filter(|url| url.service().is_none())
 }
 
+/// The names of the services in the same project that these routes use for `forward_auth`.
+#[must_use]
+pub fn services(own: &RequestedRoutes) -> BTreeSet<String> {
+    let auths = own.routes().filter_map(|(_, route)| own.rules_of(route)?.rules.forward_auth.as_ref());
+    auths.filter_map(|auth| Some(Url::parse(&auth.address)?.service()?.to_owned())).collect()
+}
+
 /// Describes each auth address in `own` for which the ingress would respond with 503. `all` has the routes of all apps.
 #[must_use]
 pub fn problems(own: &RequestedRoutes, all: &[RequestedRoutes]) -> BTreeSet<String> {

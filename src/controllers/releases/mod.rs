@@ -18,6 +18,7 @@
 //!
 //! A new leader finds the open releases in the registry and resumes them.
 
+mod auth_services;
 mod container_reuse;
 mod containers;
 mod grace;

@@ -133,6 +133,7 @@ pub fn plan_release(
     }
     draft.repeat_kept_definitions();
     draft.assign_routes()?;
+    draft.warn_about_auth_users();
     draft.check_ports()?;
     draft.plan_left_volumes();
     draft.plan_replacements();

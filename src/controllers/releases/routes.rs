@@ -14,11 +14,11 @@ use std::sync::Arc;
 use mesita_api::ingress::labels::BackendPort;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ServiceAction;
+use mesita_definitions::AppSpec;
 use mesita_definitions::routes::{
     REMOVED_BY_RELEASE, ROUTES_OPTIONAL, ROUTES_TAKEN_AT, RequestedRoutes, RouteRank, bypass_warnings,
     is_http_proxy, route_rank,
 };
-use mesita_definitions::{AppSpec, auth_routes};
 use mesita_state::Operation;
 
 use super::containers::{described, name_of, project_of, service_id};
@@ -63,21 +63,6 @@ impl ReleaseDraft<'_> {
             self.check_route_labels(app, proxy.as_deref())?;
             self.assign_routes_of(app, &apps_by_route, proxy.is_some())?;
             self.check_auth_routes(app, &all)?;
-        }
-        Ok(())
-    }
-
-    /// Rejects or warns of a route that could only respond with 503, because its auth service cannot be reached.
-    fn check_auth_routes(&mut self, app: &AppSpec, all: &[RequestedRoutes]) -> Result<(), MarathonError> {
-        // A laptop or a test may run a project without the auth service of another one.
-        let is_required =
-            self.view.nodes().have_names() && !app.definition.labels.contains_key(ROUTES_OPTIONAL);
-        for problem in auth_routes::problems(&RequestedRoutes::of(app), all) {
-            let problem = format!("{} cannot serve its protected routes: {problem}", name_of(app));
-            if is_required && self.is_redefined(app) {
-                return Err(MarathonError::BadRequest(problem));
-            }
-            self.warnings.push(problem);
         }
         Ok(())
     }
@@ -197,7 +182,7 @@ impl ReleaseDraft<'_> {
     }
 
     /// Whether a user has asked for new containers of a service.
-    fn is_redefined(&self, app: &AppSpec) -> bool {
+    pub(super) fn is_redefined(&self, app: &AppSpec) -> bool {
         let action = self.actions.get(name_of(app));
         self.order.operation == Operation::Apply
             && matches!(action, Some(ServiceAction::Create | ServiceAction::Recreate))

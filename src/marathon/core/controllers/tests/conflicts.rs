@@ -416,3 +416,42 @@ fn moving_data_has_one_writer_also_if_a_later_release_replaces_the_deployment() 
         assert_eq!(script.verdict(release.release), Some(Verdict::Succeeded));
     }
 }
+
+/// A routed service whose requests the auth service at this address must allow.
+fn protected(things: &[&str], address: &str) -> ServiceDefinition {
+    let rules = format!("HAPROXY_0_RULES {}", json!({ "forward_auth": { "address": address } }));
+    with("web", &[things, &["host blog.test", rules.as_str()]].concat())
+}
+
+#[test]
+fn a_release_warns_if_it_takes_the_auth_route_of_another_project() {
+    let blog = protected(&["project blog"], "https://auth.test/");
+    let mut script = cluster(&["big"], &[blog]);
+    for (things, is_warned) in [
+        (&["host auth.test"][..], false),
+        (&["host auth.test", "cmd other"], false),
+        (&["host login.test"], true),
+        (&["host login.test", "cmd other"], false),
+    ] {
+        let warnings = script.release(&deploy(&[with("auth", things)])).warnings.concat();
+        assert_eq!(
+            warnings.contains("service web in project blog will respond with 503"),
+            is_warned,
+            "{warnings}"
+        );
+        script.start_all();
+        script.run_for(seconds(1));
+    }
+}
+
+#[test]
+fn a_release_warns_if_a_running_service_switches_to_an_auth_service_that_has_not_started() {
+    let mut script = project(&[with("auth", &[]), with("spare", &[]), protected(&[], "http://auth:4180/")]);
+    for (name, is_warned) in [("spare", false), ("gate", true)] {
+        let services = [with(name, &[]), protected(&[], &format!("http://{name}:4180/"))];
+        let warnings = script.release(&deploy(&services)).warnings.concat();
+        assert_eq!(warnings.contains(&format!("503 until {name} is healthy")), is_warned, "{warnings}");
+        script.start_all();
+        script.run_for(seconds(1));
+    }
+}

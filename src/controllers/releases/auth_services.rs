@@ -1,0 +1,83 @@
+//! Checks that the routes with `forward_auth` can still reach their auth services after a release. The ingress responds
+//! with 503 if they cannot.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mesita_api::marathon::MarathonError;
+use mesita_definitions::routes::{ROUTES_OPTIONAL, RequestedRoutes};
+use mesita_definitions::{AppSpec, Apps, auth_routes};
+use mesita_state::project_group;
+
+use super::containers::{described, name_of};
+use super::planning::ReleaseDraft;
+use super::routes::routes_of;
+
+fn all_routes(apps: &Apps) -> Vec<RequestedRoutes> {
+    apps.iter().map(|(_, app)| RequestedRoutes::of(app)).collect()
+}
+
+impl ReleaseDraft<'_> {
+    /// Rejects or warns about a route that could only respond with 503, because its auth service cannot be reached.
+    pub(super) fn check_auth_routes(
+        &mut self,
+        app: &AppSpec,
+        all: &[RequestedRoutes],
+    ) -> Result<(), MarathonError> {
+        // A laptop or a test may run a project without the auth service of another one.
+        let is_required =
+            self.view.nodes().have_names() && !app.definition.labels.contains_key(ROUTES_OPTIONAL);
+        for problem in auth_routes::problems(&RequestedRoutes::of(app), all) {
+            let problem = format!("{} cannot serve its protected routes: {problem}", name_of(app));
+            if is_required && self.is_redefined(app) {
+                return Err(MarathonError::BadRequest(problem));
+            }
+            self.warnings.push(problem);
+        }
+        self.warn_about_new_auth_services(app);
+        Ok(())
+    }
+
+    /// Warns if a running service switches to an auth service that has not started. The ingress applies new rules immediately.
+    fn warn_about_new_auth_services(&mut self, app: &AppSpec) {
+        let is_running = |id: &str| self.view.live_instances(id).next().is_some();
+        let Some(old) = self.before.get(app.id()).filter(|_| is_running(app.id())) else { return };
+        let earlier = auth_routes::services(&RequestedRoutes::of(old));
+        let group = project_group(self.project);
+        for name in auth_routes::services(&RequestedRoutes::of(app)).difference(&earlier) {
+            if !is_running(&format!("{group}/{name}")) {
+                self.warnings.push(format!(
+                    "the protected routes of {} will respond with 503 until {name} is healthy; to avoid that, deploy \
+                     {name} before you use it in forward_auth",
+                    name_of(app)
+                ));
+            }
+        }
+    }
+
+    /// Warns about each service outside the release whose auth address this release removes or makes unusable.
+    pub(super) fn warn_about_auth_users(&mut self) {
+        let changed = self.versions.keys().chain(&self.order.removed);
+        let mut apps = changed.flat_map(|id| self.before.get(id).into_iter().chain(self.apps.get(id)));
+        if apps.all(|app| routes_of(app).is_empty()) {
+            return;
+        }
+        let before = all_routes(&self.before);
+        let after = all_routes(&self.apps);
+        let others = self.apps.iter().map(|(_, app)| app);
+        let others: Vec<&Arc<AppSpec>> =
+            others.filter(|app| app.instances() > 0 && !self.order.started.contains(app.id())).collect();
+        let mut warnings = BTreeSet::new();
+        for app in others {
+            let own = RequestedRoutes::of(app);
+            if auth_routes::problems(&own, &after).len() > auth_routes::problems(&own, &before).len() {
+                warnings.insert(format!(
+                    "{} will respond with 503, because its forward_auth address is a route that this release removes \
+                     or changes; update that address",
+                    described(app, self.project)
+                ));
+            }
+        }
+        self.warnings.extend(warnings);
+    }
+}
