@@ -77,7 +77,7 @@ impl Services {
         is_in_doubt && !app.is_global && self.nodes.have_names() && self.has_ready_node_for(app)
     }
 
-    fn has_ready_node_for(&self, app: &AppSpec) -> bool {
+    pub(super) fn has_ready_node_for(&self, app: &AppSpec) -> bool {
         let mut unobstructed = self.nodes.active().filter(|agent| obstacle(agent, app).is_none());
         unobstructed.any(|agent| refusal(app, &agent.info, &[], &[]).is_none())
     }

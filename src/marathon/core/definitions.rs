@@ -240,7 +240,13 @@ impl Services {
             return Ok(version.clone());
         }
         let read = Version::read(stored)?;
-        let placed = nodes::with_placement(&self.nodes, self.state.images(), &read.stored, self.has_one_node);
+        let placed = nodes::with_placement(
+            &self.nodes,
+            &self.windows,
+            self.state.images(),
+            &read.stored,
+            self.has_one_node,
+        );
         Ok(Version { app: Scale::apply(self.records.scale(read.stored.id()), placed), ..read })
     }
 

@@ -120,7 +120,8 @@ impl Services {
             let is_evicted = self.evicted_by(instance).is_some() || self.is_stranded(&app, status);
             let agent = self.nodes.get(&instance.agent_id).filter(|_| may_depart || is_evicted);
             let departure = agent.and_then(|agent| {
-                let is_drained = matches!(agent.availability, AgentAvailability::MovesServices(_));
+                let is_drained = matches!(agent.availability, AgentAvailability::MovesServices(_))
+                    && !self.stays_for_maintenance(&app, &instance.agent_id);
                 if !is_drained {
                     // An upgrade replaces the instances of earlier configurations anyway.
                     let count = staying.entry(&instance.agent_id).or_default();

@@ -369,12 +369,10 @@ fn a_one_off_task_finishes_on_a_drained_node_and_does_not_run_twice() {
     assert_eq!(nodes.take_drains(), 1);
 }
 
-#[test]
-fn instances_that_can_move_do_so_before_a_maintenance_window() {
+/// Schedules the maintenance of the node `a` to start in 700 seconds.
+fn schedule_maintenance(nodes: &mut Nodes) -> v1::Unavailability {
     use mesita_registry::core::{Change, Command, MaintenanceChange, State};
 
-    let on_a = json!({ "constraints": ["node.hostname == node-a"] });
-    let mut nodes = Nodes::running(&[service("/web", 3, &json!({}), json!({})), database(&on_a)]);
     let start = v1::TimeInfo { nanoseconds: nodes.script.now.wall.after(seconds(700)).nanos() };
     let unavailability = v1::Unavailability { start, duration: None };
     let machine_ids = vec![v1::MachineId { hostname: Some("node-a".to_owned()), ip: None }];
@@ -383,6 +381,41 @@ fn instances_that_can_move_do_so_before_a_maintenance_window() {
     let mut registry = State::default();
     registry.apply(Command { time: nodes.script.now.wall, change });
     nodes.script.core.refresh_agents(&State::default(), &registry);
+    unavailability
+}
+
+#[test]
+fn pinned_and_global_services_run_and_restart_during_a_maintenance_window() {
+    for deploy in [json!({ "constraints": ["node.hostname == node-a"] }), json!({ "global": true })] {
+        let mut nodes = Nodes::running(&[service("/web", 1, &deploy, json!({ "backoffSeconds": 0 }))]);
+        let hosts = nodes.hosts("/web");
+        let unavailability = Some(schedule_maintenance(&mut nodes));
+        nodes.script.run_for(seconds(800));
+        let offer_a = |nodes: &mut Nodes| {
+            let attributes = nodes.agents["a"].info.attributes.clone();
+            let agent_id = v1::AgentId { value: "agent-a".to_owned() };
+            let plain = nodes.script.make_offer("a", RESOURCES, &[]);
+            nodes.script.send_offers(vec![v1::Offer { unavailability, attributes, agent_id, ..plain }]);
+            nodes.script.commit();
+            nodes.script.take_launches()
+        };
+        assert_eq!((offer_a(&mut nodes).len(), nodes.end_killed().len()), (0, 0), "{deploy}");
+
+        let on_a = nodes.script.state.instances().values().filter(|instance| instance.host == "a");
+        let crashed = Vec::from_iter(on_a.map(|instance| instance.task_id.clone()));
+        nodes.report(&crashed, v1::TaskState::TaskFailed);
+        let restarted = offer_a(&mut nodes);
+        nodes.report(&restarted, TaskRunning);
+        assert_eq!((restarted.len(), offer_a(&mut nodes).len()), (1, 0), "{deploy}");
+        assert_eq!((nodes.end_killed().len(), nodes.hosts("/web")), (0, hosts), "{deploy}");
+    }
+}
+
+#[test]
+fn instances_that_can_move_do_so_before_a_maintenance_window() {
+    let on_a = json!({ "constraints": ["node.hostname == node-a"] });
+    let mut nodes = Nodes::running(&[service("/web", 3, &json!({}), json!({})), database(&on_a)]);
+    let unavailability = schedule_maintenance(&mut nodes);
     nodes.script.wait(seconds(99));
     assert!(!nodes.script.core.reasons("/web", nodes.script.now.mono).concat().contains("maintenance"));
 

@@ -135,7 +135,8 @@ impl Services {
     /// Whether the constraints of two apps let them run on one machine.
     fn may_meet(&self, one: &Arc<AppSpec>, other: &Arc<AppSpec>) -> bool {
         let hosts = |stored: &Arc<AppSpec>| {
-            let app = with_placement(&self.nodes, self.state.images(), stored, self.has_one_node);
+            let app =
+                with_placement(&self.nodes, &self.windows, self.state.images(), stored, self.has_one_node);
             let agents = self.nodes.agents().filter(|agent| violated_constraint(agent, &app).is_none());
             Vec::from_iter(agents.map(|agent| agent.info.hostname.as_str()))
         };

@@ -54,7 +54,7 @@ impl Services {
 
     fn data_warning(&self, stored: &Arc<AppSpec>) -> Option<String> {
         let name = stored.definition.labels.get(SERVICE)?;
-        let app = with_placement(&self.nodes, self.state.images(), stored, self.has_one_node);
+        let app = with_placement(&self.nodes, &self.windows, self.state.images(), stored, self.has_one_node);
         let places = self.nodes.agents().filter(|agent| violated_constraint(agent, &app).is_none());
         // The agents of a laptop share one machine. Replicas get their data from each other.
         let may_move = self.nodes.have_names() && !app.is_global && places.count() > 1;

@@ -325,7 +325,7 @@ impl Services {
         now: Now,
     ) -> Option<Reject> {
         let (app, agent_id) = (&target.app, offer.agent_id.value.as_str());
-        super::maintenance::refusal(app, offer, now.wall)
+        self.maintenance_refusal(app, offer, now.wall)
             .or_else(|| self.eviction_refusal(app, agent_id))
             .or_else(|| self.spread_refusal(app, offer, volume_users))
             .or_else(|| self.folder_refusal(app.id(), agent_id))

@@ -2,7 +2,7 @@
 //!
 //! From [`LEAD_TIME`] before a window until its end, the framework treats the machine's agents as draining
 //! (`departures`) and declines their offers. Unlike a drain, this never stops an instance that has no replacement: such
-//! instances run until the operator takes the machine down.
+//! instances run until the operator takes the machine down, and are restarted and updated there as usual.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,6 +53,10 @@ impl MaintenanceWindows {
         self.vacated.contains_key(agent_id)
     }
 
+    pub(super) fn vacates_any(&self) -> bool {
+        !self.vacated.is_empty()
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Mono> {
         self.next_change
     }
@@ -68,16 +72,30 @@ fn state_at(window: &v1::Unavailability, now: Timestamp) -> (bool, Option<Durati
     }
 }
 
-/// Refuses the offer of a machine whose maintenance is near. A service with data takes it, because it cannot move.
-pub(super) fn refusal(app: &AppSpec, offer: &v1::Offer, now: Timestamp) -> Option<Reject> {
-    let window = offer.unavailability.filter(|window| state_at(window, now).0)?;
-    let has_data = !app.is_global && keeps_data_in_one_place(app);
-    let details =
-        format!("the machine is scheduled for maintenance from {}", period(&window).0.rfc3339_millis());
-    (!has_data).then(|| RejectReason::AgentMaintenance.because(details))
-}
-
 impl Services {
+    /// Rejects the offer of a machine whose maintenance is near, unless the app cannot run elsewhere.
+    pub(super) fn maintenance_refusal(
+        &self,
+        app: &AppSpec,
+        offer: &v1::Offer,
+        now: Timestamp,
+    ) -> Option<Reject> {
+        let window = offer.unavailability.filter(|window| state_at(window, now).0)?;
+        if keeps_data_in_one_place(app) || self.stays_for_maintenance(app, &offer.agent_id.value) {
+            return None;
+        }
+        let start = period(&window).0.rfc3339_millis();
+        Some(
+            RejectReason::AgentMaintenance
+                .because(format!("the machine is scheduled for maintenance from {start}")),
+        )
+    }
+
+    /// Whether an app keeps using an agent whose maintenance is near, because no other node can replace that one.
+    pub(super) fn stays_for_maintenance(&self, app: &AppSpec, agent_id: &str) -> bool {
+        self.windows.vacates(agent_id) && (app.is_global || !self.has_ready_node_for(app))
+    }
+
     /// Begins to leave the agents whose windows are near, and returns to those whose windows are over or cancelled.
     pub(super) fn follow_maintenance(&mut self, now: Now) {
         let windows = &mut self.windows;

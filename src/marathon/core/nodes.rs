@@ -14,6 +14,7 @@ use mesita_registry::core::{AgentEntry, Deactivation, Standing, State};
 use mesita_state::Images;
 
 use super::app_state::AppState;
+use super::maintenance::MaintenanceWindows;
 use super::matcher;
 use super::placement_failure::offer_of;
 use super::state::Services;
@@ -52,6 +53,7 @@ fn platform_constraints(nodes: &Nodes, images: &Images, app: &AppSpec) -> Vec<Co
 /// named node, and `mesita compose` on a single node. The processors of the nodes count in any case.
 pub(super) fn with_placement(
     nodes: &Nodes,
+    windows: &MaintenanceWindows,
     images: &Images,
     stored: &Arc<AppSpec>,
     has_one_node: bool,
@@ -67,8 +69,10 @@ pub(super) fn with_placement(
     // A one-off task may have the labels of its service.
     app.is_global &= !app.definition.labels.contains_key(ONE_OFF);
     if app.is_global && app.instances() > 0 {
-        let is_eligible =
-            |agent: &&KnownAgent| agent.keeps_instances() && violated_constraint(agent, &app).is_none();
+        let is_eligible = |agent: &&KnownAgent| {
+            (agent.keeps_instances() || windows.vacates(agent.id()))
+                && violated_constraint(agent, &app).is_none()
+        };
         // One instance stays missing if no node is eligible, so that the service can say why.
         let count = nodes.agents().filter(is_eligible).count().max(1);
         app.definition.instances = u32::try_from(count).unwrap_or(u32::MAX);
@@ -170,7 +174,8 @@ impl Services {
             // The framework has declined the offers of such an agent.
             self.demand.on_relaxed_requirements();
         }
-        if is_drain_changed || are_conditions_changed {
+        // Whether an instance leaves a node before its maintenance depends on the other nodes.
+        if is_drain_changed || are_conditions_changed || has_changed && self.windows.vacates_any() {
             self.mark_all_dirty();
         }
         if has_changed {
@@ -192,7 +197,8 @@ impl Services {
                 if !deploy.places() && deploy.autoscale.is_none() && !is_restricted {
                     continue;
                 }
-                let placed = with_placement(&self.nodes, images, &version.stored, self.has_one_node);
+                let placed =
+                    with_placement(&self.nodes, &self.windows, images, &version.stored, self.has_one_node);
                 version.app = Scale::apply(self.records.scale(id), placed);
                 changed.push(id.clone());
             }

@@ -168,7 +168,8 @@ impl ReleasesView for Services {
     }
 
     fn on_nodes(&self, stored: &Arc<AppSpec>) -> Arc<AppSpec> {
-        let placed = with_placement(&self.nodes, self.state.images(), stored, self.has_one_node);
+        let placed =
+            with_placement(&self.nodes, &self.windows, self.state.images(), stored, self.has_one_node);
         Scale::apply(self.records.scale(stored.id()), placed)
     }
 
