@@ -47,7 +47,7 @@ impl ReleaseDraft<'_> {
         for name in auth_routes::services(&RequestedRoutes::of(app)).difference(&earlier) {
             if !is_running(&format!("{group}/{name}")) {
                 self.warnings.push(format!(
-                    "the protected routes of {} will respond with 503 until {name} is healthy; to avoid that, deploy \
+                    "the protected routes of {} can respond with 503 until {name} is healthy; to avoid that, deploy \
                      {name} before you use it in forward_auth",
                     name_of(app)
                 ));

@@ -10,7 +10,7 @@ use mesita_api::ingress::{Certificate, IngressState, Route};
 use mesita_base::time::Timestamp;
 use mesita_definitions::routes::{RequestedRoutes, RequestedRules, RouteRank, is_http_proxy, route_rank};
 use mesita_definitions::{AppSpec, ids};
-use mesita_state::{AppEntry, AppVersion, State};
+use mesita_state::{AppEntry, AppVersion, Instance, State};
 
 use super::certificate::ServerCertificate;
 use super::published::RulePublisher;
@@ -43,6 +43,31 @@ struct RouteCandidate {
     rules: Option<Arc<RequestedRules>>,
     /// Whether the app has rules that cannot be applied.
     is_closed: bool,
+    /// The apps and versions that have these rules for the route.
+    versions: Vec<(String, i64)>,
+    /// An earlier version of the same app that still has instances, and has other rules.
+    predecessor: Option<Box<Self>>,
+}
+
+impl RouteCandidate {
+    /// Takes note of another version, or another replica, that asks for the same route.
+    fn merge(&mut self, other: Self) {
+        if other.rules == self.rules {
+            self.versions.extend(other.versions);
+        } else if other.rank.is_leaving && !other.is_closed {
+            self.predecessor.get_or_insert_with(|| Box::new(other));
+        }
+    }
+
+    fn is_protected(&self) -> bool {
+        self.rules.as_ref().is_some_and(|requested| requested.rules.restricts_access())
+    }
+
+    /// The version whose rules apply until an instance of this one is ready. An open route is protected immediately.
+    fn interim_version(&self) -> Option<&Self> {
+        let is_urgent = |earlier: &Self| self.is_closed || self.is_protected() && !earlier.is_protected();
+        self.predecessor.as_deref().filter(|earlier| !is_urgent(earlier))
+    }
 }
 
 /// A certificate among the secrets.
@@ -111,9 +136,12 @@ impl AppRoutes {
         let mut publisher = RulePublisher::default();
         let mut used = BTreeSet::new();
         let candidates = self.candidates(inputs, &mut plan.problems);
-        for RouteCandidate { mut route, redirects, rules, is_closed, .. } in
-            granted(candidates, &mut plan.problems)
-        {
+        for candidate in granted(candidates, &mut plan.problems) {
+            if let Some(earlier) = candidate.interim_version() {
+                let tasks = self.tasks_of(&candidate.versions);
+                publisher.attach_interim(&candidate.route, earlier.rules.as_deref(), &tasks, secret);
+            }
+            let RouteCandidate { mut route, redirects, rules, is_closed, .. } = candidate;
             let found = best_certificate(&route.host, inputs);
             used.extend(found.map(|(secret, _)| secret));
             let is_current = |(secret, stored): (&String, &StoredCertificate), directory| match is_own(secret)
@@ -177,6 +205,7 @@ impl AppRoutes {
                     if has_local_names || host != local_name {
                         let is_served = !version.only_redirects(backend);
                         let local_name = (has_local_names && is_served).then(|| local_name.clone());
+                        let versions = vec![(app.clone(), time)];
                         let (host, path, app) = (host.to_owned(), path.to_owned(), owner.clone());
                         let route = Route { host, path, app, local_name, ..Route::default() };
                         candidates.push(RouteCandidate {
@@ -186,6 +215,8 @@ impl AppRoutes {
                             redirects: backend.redirects,
                             rules,
                             is_closed: version.has_invalid_rules,
+                            versions,
+                            predecessor: None,
                         });
                     }
                 }
@@ -194,15 +225,30 @@ impl AppRoutes {
         candidates
     }
 
+    fn instances_of(&self, app: &str) -> Vec<&Arc<Instance>> {
+        let instances = self.state.instances();
+        let prefix = task_prefix(app);
+        let own = instances.keys_after(&prefix).take_while(|id| id.starts_with(&prefix));
+        own.filter_map(|id| instances.get(id)).collect()
+    }
+
+    /// The IDs of the tasks that run one of these versions.
+    fn tasks_of(&self, versions: &[(String, i64)]) -> Vec<&str> {
+        let mut tasks = Vec::new();
+        for (app, time) in versions {
+            let own = self.instances_of(app).into_iter().filter(|instance| instance.version_ns == *time);
+            tasks.extend(own.map(|instance| instance.task_id.as_str()));
+        }
+        tasks
+    }
+
     /// The current version of an app, then those that instances still run.
     fn versions_in_use<'a>(
         &self,
         app: &str,
         versions: &'a BTreeMap<i64, RequestedRoutes>,
     ) -> impl Iterator<Item = (i64, &'a RequestedRoutes)> {
-        let (instances, prefix) = (self.state.instances(), task_prefix(app));
-        let own = instances.keys_after(&prefix).take_while(|id| id.starts_with(&prefix));
-        let mut times: BTreeSet<i64> = own.filter_map(|id| Some(instances.get(id)?.version_ns)).collect();
+        let mut times: BTreeSet<i64> = self.instances_of(app).iter().map(|one| one.version_ns).collect();
         let current = self.state.apps().get(app).map(|entry| entry.current.version_ns);
         times.retain(|time| Some(*time) != current);
         current.into_iter().chain(times).filter_map(|time| Some((time, versions.get(&time)?)))
@@ -253,8 +299,11 @@ fn granted(mut candidates: Vec<RouteCandidate>, problems: &mut BTreeSet<String>)
     for candidate in candidates {
         let Route { host, path, app, .. } = &candidate.route;
         let granted = by_route.entry((host.clone(), path.clone())).or_default();
+        if let Some(same_app) = granted.iter_mut().find(|other| other.route.app == *app) {
+            same_app.merge(candidate);
+            continue;
+        }
         match granted.first() {
-            _ if granted.iter().any(|other| other.route.app == *app) => {}
             Some(holder) if candidate.rank.claimed_at_ns() >= holder.rank.claimed_at_ns() => {
                 let holder = &holder.route.app;
                 if !candidate.rank.is_leaving {

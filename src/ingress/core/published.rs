@@ -7,6 +7,9 @@
 //!
 //! Earlier versions also compare paths without decoding them, so they would send `/%61dmin` to an open route for `/`.
 //! If an app has a protected path, its open routes therefore get a reference too.
+//!
+//! While a release changes a route's rules, the earlier ones are published as *interim* rules, along with the tasks of the
+//! new version. They apply unless one of those tasks is ready, so a release that fails does not change the route.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,11 +41,31 @@ pub(crate) fn read<'a>(state: &'a IngressState, route: &'a Route) -> (&'a str, P
     let Some((app, reference)) = route.app.split_once(SEPARATOR) else {
         return (&route.app, PublishedRules::None);
     };
+    (app, referenced(state, reference))
+}
+
+/// The interim rules of a route of this app, if it has any and no task of the new version `is_ready`.
+pub(crate) fn read_interim<'a>(
+    state: &'a IngressState,
+    app: &str,
+    route: &Route,
+    is_ready: impl Fn(&str) -> bool,
+) -> Option<PublishedRules<'a>> {
+    let mut lines = state.challenges.get(&interim_key(app, route))?.lines();
+    let reference = lines.next()?;
+    if lines.any(is_ready) { None } else { Some(referenced(state, reference)) }
+}
+
+fn referenced<'a>(state: &'a IngressState, reference: &str) -> PublishedRules<'a> {
     if reference == OPEN {
-        return (app, PublishedRules::None);
+        return PublishedRules::None;
     }
-    let json = state.challenges.get(&key(reference));
-    (app, json.map_or(PublishedRules::Closed, |json| PublishedRules::Json(json)))
+    state.challenges.get(&key(reference)).map_or(PublishedRules::Closed, |json| PublishedRules::Json(json))
+}
+
+/// Its value has the reference in the first line, and a task ID in each further one.
+fn interim_key(app: &str, route: &Route) -> String {
+    format!("interim rules {app} {}{}", route.host, route.path)
 }
 
 /// The path of a request cannot contain a space.
@@ -67,6 +90,8 @@ pub(crate) struct RulePublisher {
     references: BTreeMap<String, usize>,
     bytes: usize,
     apps_with_protected_path: BTreeSet<String>,
+    /// By [`interim_key`].
+    interim: BTreeMap<String, String>,
 }
 
 impl RulePublisher {
@@ -86,6 +111,25 @@ impl RulePublisher {
             Err(_) => self.close(route),
         }
         reference.map(drop)
+    }
+
+    /// Applies `earlier` to a route until one of `new_tasks` is ready. Call this before [`Self::attach`].
+    pub(crate) fn attach_interim(
+        &mut self,
+        route: &Route,
+        earlier: Option<&RequestedRules>,
+        new_tasks: &[&str],
+        secret: &dyn Fn(&str) -> Option<String>,
+    ) {
+        let reference = match earlier {
+            None => OPEN.to_owned(),
+            // The route is closed until the release replaces these rules, and their error was reported when they were current.
+            Some(requested) => with_users(requested, secret)
+                .and_then(|rules| self.reference_of(rules.to_json()))
+                .map_or_else(|_| CLOSED.to_owned(), |reference| reference.to_string()),
+        };
+        let lines = [&[reference.as_str()], new_tasks].concat();
+        self.interim.insert(interim_key(&route.app, route), lines.join("\n"));
     }
 
     /// Makes every node reject the requests of a route.
@@ -120,6 +164,7 @@ impl RulePublisher {
                 route.app = format!("{}{SEPARATOR}{OPEN}", route.app);
             }
         }
+        state.challenges.extend(self.interim);
         for (json, reference) in self.references {
             state.challenges.insert(key(&reference.to_string()), json);
         }

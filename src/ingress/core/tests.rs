@@ -318,3 +318,61 @@ fn a_redirecting_host_gets_a_certificate() {
     cluster.deploy("/web", &json!({ "HAPROXY_0_VHOST": "www.shop.example", "HAPROXY_0_BACKEND_PORT": "80", "HAPROXY_0_RULES": rules }));
     assert_eq!(Vec::from_iter(cluster.plan(Some(ACME), 2030).orders), ["www.shop.example"]);
 }
+
+impl Cluster {
+    /// Deploys `/web` with these rules, and records one instance of that version.
+    fn release(&mut self, task: &str, rules: Option<&str>) {
+        let mut labels = json!({ "HAPROXY_0_VHOST": "shop.example", "HAPROXY_0_BACKEND_PORT": "80" });
+        if let Some(rules) = rules {
+            labels["HAPROXY_0_RULES"] = rules.into();
+        }
+        self.deploy("/web", &labels);
+        self.apply(Command::RecordInstance(Box::new(Instance {
+            instance_id: format!("web.instance-{task}"),
+            task_id: task.to_owned(),
+            app_id: "/web".to_owned(),
+            version_ns: self.version_ns,
+            ..Default::default()
+        })));
+    }
+
+    /// The rules that a node applies while only this task is ready.
+    fn applied_rules(&self, ready: &str) -> String {
+        let state = self.plan(None, 2030).state;
+        let (app, current) = published::read(&state, &state.routes[0]);
+        let interim = published::read_interim(&state, app, &state.routes[0], |task| task == ready);
+        format!("{:?}", interim.unwrap_or(current))
+    }
+}
+
+const OFFICE_ONLY: Option<&str> = Some(r#"{"ip_allow_list":["192.0.2.0/24"]}"#);
+const COMPRESSED: Option<&str> = Some(r#"{"compress":true}"#);
+
+#[test]
+fn changed_rules_apply_only_while_an_instance_of_their_version_is_ready() {
+    for (old, new, before, after) in [
+        (OFFICE_ONLY, None, "192.0.2.0", "None"),
+        (OFFICE_ONLY, COMPRESSED, "192.0.2.0", "compress"),
+        (None, COMPRESSED, "None", "compress"),
+        (None, OFFICE_ONLY, "192.0.2.0", "192.0.2.0"),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.release("old", old);
+        cluster.release("new", new);
+        assert!(cluster.applied_rules("old").contains(before), "{old:?} to {new:?}");
+        assert!(cluster.applied_rules("new").contains(after), "{old:?} to {new:?}");
+        cluster.apply(Command::Forget { instance_id: "web.instance-old".to_owned() });
+        assert!(cluster.applied_rules("").contains(after), "{old:?} to {new:?}");
+    }
+}
+
+#[test]
+fn a_rollback_does_not_use_the_rules_of_the_failed_release() {
+    let mut cluster = Cluster::default();
+    cluster.release("old", OFFICE_ONLY);
+    cluster.release("failed", Some(r#"{"ip_allow_list":["0.0.0.0/0"]}"#));
+    cluster.release("restored", OFFICE_ONLY);
+    for ready in ["old", "restored"] {
+        assert!(cluster.applied_rules(ready).contains("192.0.2.0"), "{ready}");
+    }
+}

@@ -270,6 +270,11 @@ impl TableBuilder {
         let mut routes = Vec::new();
         for route in &state.routes {
             let (app, rules) = published::read(state, route);
+            let is_ready = |id: &str| {
+                let key: TaskKey = (state.framework_id.as_str().into(), id.into());
+                self.tasks.get(&key).is_some_and(|(task, _)| task.is_ready)
+            };
+            let rules = published::read_interim(state, app, route, is_ready).unwrap_or(rules);
             let route =
                 PublishedRoute { route, app, policy: self.policies.get(app, &route.path, rules, &earlier) };
             self.auth_prefixes.extend(route.auth_service().map(|(app, _)| ids::safe(&app)));
