@@ -23,7 +23,7 @@ use mesita_api::transfers::{Purpose, Transfer};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_controllers::KnownAgent;
-use mesita_definitions::{AppSpec, RestartPolicy};
+use mesita_definitions::{AppSpec, RestartPolicy, contested_data};
 use mesita_state::{CapacityHold, Command, Instance, State};
 
 use super::departures::keeps_data_in_one_place;
@@ -129,6 +129,9 @@ impl Services {
         if !is_bound && holds.is_empty() && stopping.is_empty() && moves().next().is_none() {
             return BTreeMap::new();
         }
+        if is_bound && holds.is_empty() && self.instances_of(id).next().is_none() {
+            holds = self.inherited_holds(app);
+        }
         // A global service is not missing an instance on a node that is drained or down.
         let awaits_node = |agent_id: &str| {
             let agent = self.nodes.get(agent_id).filter(|_| is_bound && app.is_global);
@@ -174,6 +177,26 @@ impl Services {
         }
         holds.retain(|_, hold| hold.places > 0);
         holds.iter_mut().for_each(|(agent_id, hold)| self.assign(hold, app, agent_id));
+        holds
+    }
+
+    /// The room of the instances whose data an app takes over from a stopped or removed service, as in a rename.
+    fn inherited_holds(&self, app: &AppSpec) -> BTreeMap<String, CapacityHold> {
+        let is_predecessor = |status: &&InstanceStatus| {
+            self.app(&status.instance.app_id).is_none_or(|other| other.instances() == 0)
+                && !status.is_over()
+                && status.app.as_deref().is_some_and(|old| contested_data(old, app).is_some())
+        };
+        let mut by_agent: BTreeMap<&String, Vec<&InstanceStatus>> = BTreeMap::new();
+        for status in self.all_statuses().filter(is_predecessor) {
+            by_agent.entry(&status.instance.agent_id).or_default().push(status);
+        }
+        let mut holds = BTreeMap::new();
+        for (agent_id, instances) in by_agent {
+            let mut hold = CapacityHold { agent_id: agent_id.clone(), ..CapacityHold::default() };
+            cover(&mut hold, &instances, &Resources::new());
+            holds.insert(agent_id.clone(), hold);
+        }
         holds
     }
 

@@ -321,3 +321,18 @@ fn a_release_can_shrink_one_service_to_grow_another() {
     report(&mut script, &launched[0], TaskRunning);
     assert_eq!(offer(&mut script, "cpus:3;mem:16;ports:[31000-31999]").len(), 1);
 }
+
+#[test]
+fn a_renamed_database_inherits_the_room_of_its_predecessor() {
+    let mut nodes = filling_nodes(database(&json!({})));
+    nodes.script.put(&[only_on_a("/batch")]);
+    let mut renamed = database(&json!({}));
+    renamed["id"] = json!("/store");
+    renamed["cpus"] = json!(8);
+    nodes.script.remove("/db");
+    nodes.script.put(&[renamed]);
+    nodes.script.commit();
+    assert_eq!(nodes.end_killed(), ["/db on a"]);
+    nodes.start_all();
+    assert_eq!([nodes.hosts("/store"), nodes.hosts("/batch")], ["a", ""]);
+}
