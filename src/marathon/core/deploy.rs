@@ -222,6 +222,7 @@ impl Services {
             self.kill(&instance, now, effects);
         }
         expunged.extend(self.replaced_unreachable_instances(id));
+        expunged.extend(self.wiped_instances(id));
         for instance in expunged {
             self.propose_removal(&instance, effects);
         }

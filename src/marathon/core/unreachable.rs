@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::copies::CopyState;
 use mesita_api::marathon::UnreachableStrategy;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Now, Timestamp};
@@ -137,6 +138,17 @@ impl Services {
         let current =
             lost.iter().filter(|status| status.instance.version_ns >= definitions.config_ns).count();
         lost.iter().skip(missing.min(current)).map(|status| Arc::clone(&status.instance)).collect()
+    }
+
+    /// The unreachable instances whose host has been set up again as a new node, and has reported that their data is gone.
+    /// They cannot be running, and a restore must not wait for them to stop.
+    pub(super) fn wiped_instances(&self, id: &str) -> Vec<Arc<Instance>> {
+        let is_missing = |name: &String| self.records.volume(name).has(CopyState::Missing);
+        let lost =
+            self.instances_of(id).filter(|(_, status)| status.unreachable.is_some() && !status.is_over());
+        let wiped = lost
+            .filter(|(one, _)| self.nodes.has_namesake(&one.agent_id) && one.volumes.iter().any(is_missing));
+        wiped.map(|(instance, _)| Arc::clone(instance)).collect()
     }
 
     /// Whether an instance waits for its machine only for [`UNNAMED_VOLUME_TIMEOUT`].

@@ -610,6 +610,29 @@ fn a_machine_that_returns_as_a_new_node_keeps_its_data() {
 }
 
 #[test]
+fn a_restore_on_a_reinstalled_host_does_not_wait_for_the_instance_of_its_former_node() {
+    for is_cluster_restored in [false, true] {
+        let mut disks = Disks::with_database();
+        disks.transfer(backup("data"));
+        disks.set_reachable("a", false);
+        if is_cluster_restored {
+            disks.restore_snapshot();
+            disks.reconnect(&["b", "c"]);
+        }
+        let mut namesake = disks.nodes.agents["a"].clone();
+        Arc::make_mut(&mut namesake.info).id = Some(v1::AgentId { value: "agent-new".to_owned() });
+        namesake.is_reachable = true;
+        disks.nodes.agents.insert("new", namesake);
+        disks.nodes.tell_agents();
+        disks.run(5);
+        assert_eq!(disks.nodes.hosts("/db"), "", "it must not start without its data");
+        let transfer = disks.transfer(restore("data", false));
+        assert_eq!(transfer["phase"], "done", "{transfer}");
+        assert_eq!(disks.nodes.hosts("/db"), "a");
+    }
+}
+
+#[test]
 fn a_second_restore_of_a_snapshot_still_waits_for_a_machine_that_has_not_returned_since_the_first() {
     let mut disks = Disks::with_database();
     disks.set_reachable("b", false);
