@@ -455,6 +455,7 @@ fn an_archive_of_two_volumes_fills_those_of_another_replica_or_project() {
     for (sources, targets) in [
         (["disk1-2", "disk2-2"], ["disk1-10", "disk2-10"]),
         (["shop_data", "shop_uploads"], ["my_store_data", "my_store_uploads"]),
+        (["blog_pages", "blog_files"], ["blog_text", "blog_files"]),
         (["shop_db_data", "shop_web_data"], ["store_db_data", "store_web_data"]),
     ] {
         assert_eq!(sources_of_targets(&sources, &targets).expect("read"), sources);
@@ -468,6 +469,8 @@ fn an_archive_is_refused_if_its_volumes_do_not_fit_one_to_one() {
         (["disk1-2", "disk2-2"], &["disk1-x"]),
         (["shop_db_data", "shop_web_data"], &["store_data"]),
         (["shop_data", "shop_uploads"], &["shop_data", "shop_more_data"]),
+        (["blog_files", "blog_pages"], &["blog_files", "blog_text"]),
+        (["blog_pages", "blog_files"], &["blog_text", "blog_images"]),
     ] {
         let refusal = sources_of_targets(&sources, targets).expect_err("refused").reason;
         assert!(refusal.contains("no data for the volume"), "{refusal}");

@@ -8,8 +8,12 @@ use crate::Result;
 /// Returns, for each of the volumes `wanted`, the position of the volume in `present` that fills it.
 pub(crate) fn counterparts(wanted: &[String], present: &[String]) -> Result<Vec<usize>> {
     let mut positions = Vec::new();
-    for name in wanted {
-        let source = counterpart(name, wanted.len(), present)?;
+    for (index, name) in wanted.iter().enumerate() {
+        let source = match counterpart(name, wanted.len(), present) {
+            // The first volume is the one that the user has named. Any other may be new, and unrelated to the backup.
+            Err(error) if index == 0 => renamed_source(wanted, present).ok_or(error)?,
+            source => source?,
+        };
         match present.iter().position(|other| other == source) {
             Some(position) if !positions.contains(&position) => positions.push(position),
             // Only the first of two volumes with the same source would get its files.
@@ -36,8 +40,21 @@ fn counterpart<'a>(name: &str, wanted: usize, present: &'a [String]) -> Result<&
     of_other_project(name, present).map(String::as_str).ok_or_else(|| no_counterpart(name, wanted, present))
 }
 
+/// The only volume of a backup that none of the volumes `wanted` has the name of, if only one of those is new.
+fn renamed_source<'a>(wanted: &[String], present: &'a [String]) -> Option<&'a str> {
+    let unused: Vec<&String> = present.iter().filter(|name| !wanted.contains(name)).collect();
+    match unused[..] {
+        [only] if wanted.len() == present.len() => Some(only),
+        _ => None,
+    }
+}
+
 fn no_counterpart(name: &str, wanted: usize, present: &[String]) -> TransferError {
-    let remedy = if wanted > 1 { "; use `--only` to restore a single volume" } else { "" };
+    let remedy = if wanted > 1 {
+        "; use `--only` to restore a single volume"
+    } else {
+        "; to download one of those, restore it by its name with `--path / --target DIRECTORY`"
+    };
     let present = present.join(", ");
     TransferError::lasting(format!(
         "the backup has no data for the volume {name}, only for {present}{remedy}"
