@@ -346,7 +346,7 @@ impl Cluster {
 }
 
 const OFFICE_ONLY: Option<&str> = Some(r#"{"ip_allow_list":["192.0.2.0/24"]}"#);
-const COMPRESSED: Option<&str> = Some(r#"{"compress":true}"#);
+const COMPRESSED: Option<&str> = Some(r#"{"compress":["gzip"]}"#);
 
 #[test]
 fn changed_rules_apply_only_while_an_instance_of_their_version_is_ready() {

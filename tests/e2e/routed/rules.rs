@@ -198,3 +198,28 @@ fn a_deploy_is_rejected_until_its_auth_address_is_a_route() {
     site.run("deploy");
     site.wait_for_status("", "http://shop.example/", 200);
 }
+
+#[test]
+fn a_release_that_never_becomes_healthy_does_not_open_a_protected_route() {
+    let Some(site) = Site::with_masters(1) else { return };
+    let save = |allowed: &str, script: &str| {
+        let keys = json!({
+            "x-mesita": { "ingress": { "host": "shop.example", "ip_allow_list": [allowed] } },
+            "deploy": { "update_config": { "order": "start-first" } },
+        });
+        site.project.save(&json!({ "services": { "web": site.web_server(script, keys) } }));
+    };
+    let serve = "echo hello >/www/index.html";
+    save("192.0.2.0/24", serve);
+    site.run("deploy");
+    site.wait_for_status("", "http://shop.example/", 403);
+
+    save("0.0.0.0/0", "exit 1");
+    let failure = site.try_run(0, None, "deploy").expect_err("it crashes");
+    assert!(failure.contains("release 2 failed"), "{failure}");
+    site.curl(0, "", "http://shop.example/").expect(403, &[]);
+
+    save("0.0.0.0/0", serve);
+    site.run("deploy");
+    site.wait_for_status("", "http://shop.example/", 200);
+}

@@ -25,6 +25,9 @@ const DRILL_WARNING: &str = "the restored cluster will write its volume backups 
      buckets, and a later restore uses the newest cluster backup; to test disaster recovery, restore with \
      read-only credentials";
 
+const RETENTION_NOTE: &str = "retention no longer applies to existing backups; remove them manually with \
+     `mesita volume backups --rm NUMBER`";
+
 /// A snapshot cannot know of later revocations.
 const TOKEN_WARNING: &str = "API tokens and join tokens revoked after this state was saved are valid again in the restored \
      cluster; check `mesita cluster token ls` and run `mesita cluster join-token --rotate`";
@@ -129,11 +132,7 @@ pub(crate) fn restore(arguments: &RestoreArgs, printer: Printer) -> Result<Repor
         later = find_later_backups(stored, printer);
         json["later_restores"] = json!(later.commands);
         json["unchecked_volumes"] = json!(later.unchecked_volumes);
-        lines.push(
-            "retention no longer applies to existing backups; remove them manually with \
-             `mesita volume backups --rm NUMBER`"
-                .to_owned(),
-        );
+        lines.push(RETENTION_NOTE.to_owned());
     }
     if arguments.confirmation.dry_run {
         lines.push(format!("nothing was written; {} would contain:", root.display()));
