@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -199,9 +200,11 @@ fn a_restore_finds_the_volume_backups_that_are_newer_than_its_cluster_backup() {
         let (new, answer) = restore_as_json(folder, &store);
         let command = answer["later_restores"][0].as_str().unwrap_or_else(|| panic!("{format}: {answer}"));
         let first = Node::start(&new, &["--agent-attributes", "disk:ssd"]);
-        let line = format!("{} --yes", command.trim_start_matches("mesita "));
+        let script = format!("echo {} --yes", command.trim_start_matches("mesita "));
+        let unquoted = output_of(Command::new("sh").args(["-c", &script])).stdout;
+        let line = String::from_utf8(unquoted).expect("text");
         wait_for("a node", || cli(&first, &["volume", "restore", "--lost", "--dry-run"]).0.then_some(()));
-        run(&first, &line);
+        run(&first, line.trim_end());
         let has_newest =
             || fs::read_to_string(folder.join("starts")).ok()?.ends_with("Ada Grace sesame\n").then_some(());
         wait_for("a start with the newest data", has_newest);
