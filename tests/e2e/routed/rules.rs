@@ -216,7 +216,7 @@ fn a_release_that_never_becomes_healthy_does_not_open_a_protected_route() {
 
     save("0.0.0.0/0", "exit 1");
     let failure = site.try_run(0, None, "deploy").expect_err("it crashes");
-    assert!(failure.contains("release 2 failed"), "{failure}");
+    assert!(failure.contains("its previous version is still running"), "{failure}");
     site.curl(0, "", "http://shop.example/").expect(403, &[]);
 
     save("0.0.0.0/0", serve);
