@@ -29,6 +29,7 @@ unset STAGES ROUNDS ROWS COMPOSE NODES WITHOUT_COMMANDS MESITA_PREVIOUS MESITA_B
 
 # The source.
 check ci 'root docker' .ci/run
+check slow-tests 'root docker' 'PYTHONPATH=$PWD/target/pytest MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 scripts/test.sh --all'
 check readme 'root docker curl' scripts/checks/check-readme.sh
 check bench-lints '' "cargo clippy --locked --keep-going --bench '*'"
 check rustdoc '' 'cargo doc --no-deps --locked'

@@ -1,13 +1,20 @@
 #!/usr/bin/env bash
-# Runs all tests, as `cargo test` does, and ends with what ran and what was skipped. It is faster than `cargo test`,
-# because the compiler and the simulator use the cores while other tests wait. The logs stay in target/tmp/test-logs.
+# Runs the tests, and ends with what ran and what was skipped: test.sh [--all]
+#
+# Without --all, it skips the slow tests that tests/slow.txt lists. It is faster than `cargo test`, because the compiler and
+# the simulator use the cores while other tests wait. The logs stay in target/tmp/test-logs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-if [ $# -gt 0 ]; then
-    echo "usage: scripts/test.sh (to run only some tests: cargo test NAME)" >&2
+case "$*" in
+'') mapfile -t slow_tests < <(grep -v -e '^#' -e '^$' tests/slow.txt) ;;
+--all) slow_tests=() ;;
+*)
+    echo "usage: scripts/test.sh [--all] (to run only some tests: cargo test NAME)" >&2
     exit 2
-fi
+    ;;
+esac
+skips=("${slow_tests[@]/#/--skip=}")
 
 logs=${CARGO_TARGET_DIR:-target}/tmp/test-logs
 rm -rf "$logs"
@@ -51,14 +58,14 @@ cargo test --locked --no-run --test e2e
 step "end-to-end tests"
 start_beside build build_the_rest
 code=0
-cargo test --locked --test e2e 2>&1 | tee "$logs/e2e" || code=$?
+cargo test --locked --test e2e -- "${skips[@]}" 2>&1 | tee "$logs/e2e" || code=$?
 touch "$logs/e2e-ended"
 
 step "the build of the other tests"
 finish_beside build
 
 step "the other tests"
-start_beside simulator nice -n 19 cargo test --locked -p mesita-sim
+start_beside simulator nice -n 19 cargo test --locked -p mesita-sim -- "${skips[@]}"
 MESITA_WITHOUT_E2E=1 cargo test --locked --no-fail-fast --workspace --exclude mesita-sim 2>&1 | tee "$logs/others" || code=$?
 
 # The test harness cannot skip a test at run time, so these unit tests are marked as ignored, and run here if they can.
@@ -158,6 +165,7 @@ echo "examples with virtual hosts: $(count "$logs/virtual-hosts")"
 echo "simulator: $(count "$logs/simulator")"
 tac "$logs/e2e" | sed '/^test result:/,$d' | tac | sed -n '/^skipped /p'
 cat "$logs/skipped"
+[ "${#slow_tests[@]}" -eq 0 ] || echo "skipped the ${#slow_tests[@]} slow tests in tests/slow.txt; scripts/test.sh --all also runs them"
 if [ "$code" -ne 0 ]; then
     results=("$logs"/{e2e,others,virtual-hosts,simulator})
     grep -h '^test .* FAILED$' "${results[@]}" | tr -s ' ' || echo "no test reported a failure; a build or a test binary may have failed"
