@@ -29,7 +29,9 @@ unset STAGES ROUNDS ROWS COMPOSE NODES WITHOUT_COMMANDS MESITA_PREVIOUS MESITA_B
 
 # The source.
 check ci 'root docker' .ci/run
-check slow-tests 'root docker' 'PYTHONPATH=$PWD/target/pytest MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 scripts/test.sh --all'
+# CI does not run these tests, so a missing program must fail them.
+required=$(printf 'MESITA_REQUIRE_%s=1 ' ROOT DOCKER PYTEST REGISTRY RESTIC SEAWEEDFS)
+check slow-tests 'root docker' 'PYTHONPATH=$PWD/target/pytest '"$required scripts/test.sh --all"
 check readme 'root docker curl' scripts/checks/check-readme.sh
 check bench-lints '' "cargo clippy --locked --keep-going --bench '*'"
 check rustdoc '' 'cargo doc --no-deps --locked'
