@@ -13,8 +13,9 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::ingress::{free_address, set_secret};
+use crate::ingress::set_secret;
 use crate::nodes::{Node, command};
+use crate::ports::free_address;
 use crate::support::{DEADLINE, request, wait_for};
 
 /// A node, and the server at which it orders.

@@ -7,8 +7,8 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::docker_stacks::free_port;
 use crate::engine::{ContainerCleanup, Image, containers_of, engine, networks_of};
+use crate::ports::free_port;
 use crate::support::{file, output_of, own_run_id, processes_of, program, request, wait_for};
 
 fn text(bytes: &[u8]) -> String {

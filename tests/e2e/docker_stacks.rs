@@ -1,13 +1,12 @@
 //! Tests related Docker tasks, as Compose files describe them: shared networks, names and fixed ports.
 
 use std::net::TcpListener;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixListener};
 
 use serde_json::{Value, json};
 
 use crate::engine::{ContainerCleanup, Image, containers_of, inspect, networks_of};
 use crate::harness::needs::is_root;
+use crate::ports::free_port;
 use crate::support::{Dev, own_run_id, processes_of, program, request, wait_for};
 
 fn text(bytes: &[u8]) -> String {
@@ -45,20 +44,6 @@ fn failure(dev: &Dev, app: &str) -> String {
         let (_, answer) = dev.get(&format!("/v2/apps{app}?embed=app.lastTaskFailure"));
         Some(answer["app"].get("lastTaskFailure")?["message"].as_str()?.to_owned())
     })
-}
-
-/// A port that no program uses. No agent offers it, and the kernel gives it to no connection, so it stays free until
-/// the test uses it.
-pub(crate) fn free_port() -> u16 {
-    // A socket with the port in its name claims the port against other tests, until this process ends.
-    let claim =
-        |port: u16| UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("mesita-test-{port}"))?);
-    let is_free = |port: &u16| {
-        claim(*port).map(std::mem::forget).is_ok() && TcpListener::bind(("127.0.0.1", *port)).is_ok()
-    };
-    // The containers of an earlier test may still come and go, so each process begins elsewhere.
-    let first = usize::try_from(std::process::id() % 1_000).expect("small");
-    (30_000..31_000).cycle().skip(first).take(1_000).find(is_free).expect("a free port")
 }
 
 /// A label with the networks of a test. Their names contain that of the image, so that tests do not disturb each other.

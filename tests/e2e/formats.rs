@@ -1,7 +1,6 @@
 //! Runs the current binary on data directories written by earlier versions (`testdata/formats`).
 
 use std::io::Read as _;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -16,9 +15,10 @@ use tempfile::TempDir;
 use crate::docker_engine::{has_engine, request};
 use crate::engine::{Image, engine};
 use crate::harness::needs::{Need, is_root};
-use crate::ingress::{free_address, https};
+use crate::ingress::https;
 use crate::masters::get;
 use crate::nodes::{Node, cli, give_identity};
+use crate::ports::{free_address, free_port};
 use crate::reaping::ContainerCleanup;
 use crate::support::{Dev, file, program, wait_for};
 
@@ -196,7 +196,7 @@ fn a_directory_of_the_eleventh_version_has_its_releases_job_quota_backup_and_cer
     }
 
     // Other tests use the ports that the agents offer, so the task takes a free one.
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = free_port();
     let app = json!({
         "id": "/web", "cpus": 0.1, "mem": 64, "portDefinitions": [],
         "cmd": format!("exec \"$MESITA_EXE\" demo-web --host 127.0.0.1 --port {port}"),

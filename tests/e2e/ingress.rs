@@ -1,7 +1,7 @@
 //! Tests the ingress and its certificates.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -13,17 +13,11 @@ use serde_json::json;
 use crate::compose_folder::ComposeFolder;
 use crate::harness::needs::Need;
 use crate::nodes::{Node, cli, command, command_at, token, wait_leader, wait_voters};
+use crate::ports::{free_address, free_port};
 use crate::support::{DEADLINE, Dev, end, output_of, own_run_id, raw, remember, request, wait_for};
 
 const HOST: &str = "shop.example";
 const ACME_SECRET: &str = "ingress/acme/certificates/shop.example";
-
-/// A free port at a loopback address that no other test uses, so that it stays free.
-pub(crate) fn free_address(number: u8) -> SocketAddr {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    let listener = TcpListener::bind((Ipv4Addr::new(127, high | 0x80, low, number), 0)).expect("a free port");
-    listener.local_addr().expect("an address")
-}
 
 fn get_text(host: &str, path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")
@@ -202,8 +196,7 @@ fn every_node_serves_https_with_certificates_from_acme_and_from_secrets() {
     let (own, key) = old_certificate("own.example");
     set_secret(&first, "ingress/certificates/own", &format!("{own}{key}"));
     // Other tests use the ports that the agents offer, so the task takes a free one.
-    let port =
-        TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
+    let port = free_port();
     let app = json!({
         "id": "/web", "cpus": 0.1, "mem": 32, "portDefinitions": [],
         "cmd": format!("exec {} demo-web --host 127.0.0.1 --port {port}", env!("CARGO_BIN_EXE_mesita")),

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::compose_folder::ComposeFolder;
 use crate::engine::engine;
 use crate::harness::needs::Need;
+use crate::ports::free_port;
 use crate::support::{own_run_id, processes_of, request, signal_process, wait_for};
 
 const SLEEP: &str = "exec sleep 1000";
@@ -153,8 +154,7 @@ fn services_outlive_a_shutdown_and_the_next_command_finds_them() {
 fn a_published_port_answers_where_the_programs_of_this_machine_look_for_it() {
     let Some(shop) = ComposeFolder::new() else { return };
     let serve = "echo hello >/www/index.html; exec httpd -f -p 80 -h /www";
-    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    let [open, local] = free.map(|listener| listener.local_addr().expect("an address").port());
+    let [open, local] = [(); 2].map(|()| free_port());
     let api =
         shop.service(serve, json!({ "ports": [format!("{open}:80"), format!("127.0.0.1:{local}:80")] }));
     let caller = json!({ "profiles": ["tools"], "network_mode": "bridge", "extra_hosts": ["host.docker.internal:host-gateway"] });

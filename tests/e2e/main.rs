@@ -101,6 +101,7 @@ mod persistent_volumes;
 mod placement;
 mod plan;
 mod pods;
+mod ports;
 mod project_commands;
 mod project_routes;
 mod project_tokens;

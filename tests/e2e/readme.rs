@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::compose_folder::ComposeFolder;
-use crate::docker_stacks::free_port;
 use crate::harness::busybox::busybox;
 use crate::harness::needs::has_python;
+use crate::ports::free_port;
 use crate::support::{
     DEADLINE, Dev, Foreground, file, lines_of, output_of, own_run_id, program, request, signal_process,
     wait_for,

@@ -2,13 +2,14 @@
 //! the primary.
 
 use std::io::{BufRead as _, BufReader};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use mesita::cluster::{Cluster, Command, Executor};
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
+use crate::ports::free_port;
 use crate::support::{output_of, own_run_id, wait_for};
 
 /// Tells its name in its log, in its volume, over HTTP and on port 7.
@@ -61,7 +62,7 @@ fn greeting(address: SocketAddr) -> Option<String> {
 fn a_command_takes_the_primary_or_all_replicas() {
     let Some(shop) = ComposeFolder::new() else { return };
     // No other test listens on this address, so the port stays free.
-    let address = TcpListener::bind("127.0.50.9:0").and_then(|free| free.local_addr()).expect("a port");
+    let address = SocketAddr::from(([127, 0, 50, 9], free_port()));
     let mut file = file(&shop, 2);
     file["services"]["db"]["ports"] = json!([format!("{address}:7")]);
     shop.save(&file);

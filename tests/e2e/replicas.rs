@@ -2,7 +2,7 @@
 //! contains the file `primary`.
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use mesita::cluster::{Cluster, Command, Executor};
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::compose_folder::ComposeFolder;
 use crate::engine::{containers_of, engine, networks_of, remove_volumes_named};
 use crate::harness::needs::is_root;
+use crate::ports::free_port;
 use crate::several_machines;
 use crate::support::{own_run_id, wait_for};
 
@@ -55,7 +56,7 @@ fn assert_refused(shop: &ComposeFolder, line: &str, words: &str) {
 fn names_and_ports_follow_the_primary_and_its_connections_are_reset() {
     let Some(shop) = ComposeFolder::new().filter(|_| is_root()) else { return };
     // No other test listens on this address, so the port stays free.
-    let address = TcpListener::bind("127.0.50.1:0").and_then(|free| free.local_addr()).expect("a port");
+    let address = SocketAddr::from(([127, 0, 50, 1], free_port()));
     let mut file = file(&shop, 2);
     file["services"]["db"]["ports"] = json!([format!("{address}:7")]);
     shop.save(&file);
@@ -207,7 +208,7 @@ fn a_lost_replica_starts_empty_elsewhere_and_its_old_copy_stays() {
 #[test]
 fn replicas_take_over_the_port_of_a_container_on_the_network_of_the_host() {
     let Some(shop) = ComposeFolder::new().filter(|_| is_root()) else { return };
-    let address = TcpListener::bind("127.0.50.3:0").and_then(|free| free.local_addr()).expect("a port");
+    let address = SocketAddr::from(([127, 0, 50, 3], free_port()));
     let old = format!("exec httpd -f -p {address}");
     shop.save(&json!({ "services": { "db": shop.service(&old, json!({ "network_mode": "host" })) } }));
     shop.says(&["compose", "up", "-d"]);
@@ -224,7 +225,7 @@ fn replicas_take_over_the_port_of_a_container_on_the_network_of_the_host() {
 #[test]
 fn the_primary_gets_its_port_when_that_is_free_and_stays_reachable_through_an_update_and_a_rollback() {
     let Some(shop) = ComposeFolder::new() else { return };
-    let taken = TcpListener::bind("127.0.50.2:0").expect("a port");
+    let taken = TcpListener::bind(("127.0.50.2", free_port())).expect("a port");
     let address = taken.local_addr().expect("an address");
     let mut file = file(&shop, 2);
     file["services"]["db"]["ports"] = json!([format!("{address}:7")]);

@@ -1,7 +1,7 @@
 //! Runs SeaweedFS on loopback as S3-compatible object storage.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::harness::needs::Need;
+use crate::ports::free_port;
 use crate::support::wait_for;
 
 /// What the store accepts as `ACCESS_KEY:SECRET_KEY`.
@@ -37,11 +38,9 @@ impl Seaweed {
         let user = json!({ "name": "test", "credentials": [{ "accessKey": key, "secretKey": secret }], "actions": ["Admin"] });
         fs::write(folder.path().join("users.json"), json!({ "identities": [user] }).to_string())
             .expect("written");
-        // No other test uses this address, so its ports stay free.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let ip = Ipv4Addr::new(127, high | 0x80, low, NEXT_HOST.fetch_add(1, Ordering::Relaxed));
-        let listeners = [(); 8].map(|()| TcpListener::bind((ip, 0)).expect("a free port"));
-        let ports = listeners.map(|listener| listener.local_addr().expect("an address").port());
+        let ports = [(); 8].map(|()| free_port());
         let mut command = Command::new("weed");
         command.args(["-logtostderr", "server", "-dir=.", &format!("-ip={ip}"), "-master.telemetry=false"]);
         command.args(["-master.volumeSizeLimitMB=100", "-volume.max=20", "-volume.minFreeSpace=100MiB"]);

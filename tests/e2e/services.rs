@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesita::Cluster;
 use serde_json::json;
 
-use super::docker_stacks::free_port;
+use super::ports::free_port;
 use super::support::{DEADLINE, Dev, now, wait_for};
 
 /// If the framework had to wait for filters to expire, three rounds of offers would take longer than this.

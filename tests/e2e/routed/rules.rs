@@ -1,12 +1,13 @@
 //! Tests every rule over HTTP/1.1 and HTTP/2, and the logins in a browser.
 
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::json;
 
 use super::site::{LOGIN, Site, USERS, cgi};
 use crate::browser::Browser;
-use crate::ingress::{free_address, set_secret};
+use crate::ingress::set_secret;
+use crate::ports::{free_address, free_port};
 use crate::support::{output_of, wait_for};
 
 pub(super) const HOSTS: [&str; 2] = ["shop.example", "*.shop.example"];
@@ -163,8 +164,7 @@ fn a_browser_logs_in_and_follows_a_redirect() {
     let Some(mut site) = Site::empty() else { return };
     let Some(mut browser) = Browser::open("about:blank") else { return };
     // Browsers resolve names under .localhost to this address only.
-    let address =
-        TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port");
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     site.addresses.push([address, free_address(38)]);
     site.add_node("master,agent", None);
     let domain = format!("shop.localhost:{}", address.port());

@@ -11,8 +11,9 @@ use tempfile::TempDir;
 use crate::compose_folder::ComposeFolder;
 use crate::engine::remove_volumes_named;
 use crate::harness::needs::Need;
-use crate::ingress::{free_address, set_secret};
+use crate::ingress::set_secret;
 use crate::nodes::{Node, command, token, wait_voters};
+use crate::ports::{free_address, free_port};
 use crate::support::{end, output_of, own_run_id, wait_for};
 
 /// The user `ana` with the password `secret`.
@@ -120,11 +121,9 @@ impl Site {
         start.env("MESITA_RUN_ID", own_run_id()).env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "2m");
         let mut words = Vec::from_iter(start.get_args().map(OsStr::to_owned));
         // The other nodes know a restarted node by its address.
-        if let (Some(node), Some(flag)) =
-            (self.nodes.get(number), words.iter().position(|word| word == "--peer-addr"))
-        {
-            words[flag + 1] = node.peer().into();
-        }
+        let flag = words.iter().position(|word| word == "--peer-addr").expect("a node");
+        let peer = self.nodes.get(number).map_or_else(|| format!("127.0.0.1:{}", free_port()), Node::peer);
+        words[flag + 1] = peer.into();
         let mut changed = Command::new(program.map_or_else(|| start.get_program(), Path::as_os_str));
         for (name, value) in start.get_envs() {
             match value {
