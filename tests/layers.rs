@@ -453,6 +453,23 @@ fn the_harness_of_the_end_to_end_tests_sees_all_of_them() {
 }
 
 #[test]
+fn each_listed_slow_test_exists() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let list = fs::read_to_string(root.join("tests/slow.txt")).expect("the list");
+    for name in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (module, function) = match name.rsplit_once("::") {
+            Some((module, function)) => (format!("tests/e2e/{}", module.replace("::", "/")), function),
+            None => ("src/sim/tests/sim".to_owned(), name),
+        };
+        let defines_it = |suffix| {
+            let text = fs::read_to_string(root.join(format!("{module}{suffix}")));
+            text.is_ok_and(|text| text.contains(&format!("fn {function}(")))
+        };
+        assert!(defines_it(".rs") || defines_it("/mod.rs"), "tests/slow.txt lists the unknown test {name}");
+    }
+}
+
+#[test]
 fn the_rules_bite() {
     let lines = |text: &str| Source {
         module: "master/core/x".into(),
