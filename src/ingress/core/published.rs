@@ -9,7 +9,8 @@
 //! If an app has a protected path, its open routes therefore get a reference too.
 //!
 //! While a release changes a route's rules, the earlier ones are published as *interim* rules, along with the tasks of the
-//! new version. They apply unless one of those tasks is ready, so a release that fails does not change the route.
+//! new version. They apply unless one of those tasks is ready, so a release that fails does not change the route. Earlier
+//! versions ignore interim rules, so such a route has a reference even if its new version has no rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -121,6 +122,9 @@ impl RulePublisher {
         new_tasks: &[&str],
         secret: &dyn Fn(&str) -> Option<String>,
     ) {
+        if earlier.is_some_and(|requested| requested.rules.restricts_access()) {
+            self.note_protected(route);
+        }
         let reference = match earlier {
             None => OPEN.to_owned(),
             // The route is closed until the release replaces these rules, and their error was reported when they were current.
@@ -160,7 +164,8 @@ impl RulePublisher {
     /// Adds the collected rules to the state that has their routes.
     pub(crate) fn finish(self, state: &mut IngressState) {
         for route in &mut state.routes {
-            if self.apps_with_protected_path.contains(&route.app) {
+            let has_interim_rules = self.interim.contains_key(&interim_key(&route.app, route));
+            if has_interim_rules || self.apps_with_protected_path.contains(&route.app) {
                 route.app = format!("{}{SEPARATOR}{OPEN}", route.app);
             }
         }

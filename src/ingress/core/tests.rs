@@ -367,6 +367,16 @@ fn changed_rules_apply_only_while_an_instance_of_their_version_is_ready() {
 }
 
 #[test]
+fn earlier_versions_serve_a_route_that_loses_its_protection_only_after_the_release() {
+    let mut cluster = Cluster::default();
+    cluster.release("old", OFFICE_ONLY);
+    cluster.release("new", None);
+    assert_eq!(cluster.plan(None, 2030).state.routes[0].app, "/web#open");
+    cluster.apply(Command::Forget { instance_id: "web.instance-old".to_owned() });
+    assert_eq!(cluster.plan(None, 2030).state.routes[0].app, "/web");
+}
+
+#[test]
 fn a_rollback_does_not_use_the_rules_of_the_failed_release() {
     let mut cluster = Cluster::default();
     cluster.release("old", OFFICE_ONLY);
