@@ -11,7 +11,7 @@ use rustic_core::{BackupOptions, FileType};
 use serde::{Deserialize, Serialize};
 
 use super::backend::{Backend, SPOOLED_DATA, SPOOLED_METADATA};
-use super::check::Checker;
+use super::check::{Checker, is_rewritten};
 use super::cipher::Cipher;
 use super::files::{id_of, list_in, path_of};
 use super::index::Index;
@@ -102,7 +102,8 @@ pub fn upload(
 }
 
 /// Repairs the index, and returns the latest snapshot of the same kind. The library does not store a tree again that its
-/// parent has, so a damaged snapshot cannot be the parent.
+/// parent has, so a damaged snapshot cannot be the parent. Neither can a rewritten one, whose directories keep their
+/// fingerprints even if they have lost files.
 fn choose_parent(repository: &Repository, tag: &str) -> Result<Option<SnapshotFile>> {
     let index = Index::load(repository)?;
     index.repair(repository)?;
@@ -113,6 +114,7 @@ fn choose_parent(repository: &Repository, tag: &str) -> Result<Option<SnapshotFi
     let mut checker = Checker::new(repository, &index);
     for snapshot in repository.snapshots()?.into_iter().rev() {
         if is_dump(&snapshot) == tag.ends_with(DUMP_SUFFIX)
+            && !is_rewritten(&snapshot)
             && (!is_suspected || checker.damage(&snapshot)?.is_none())
         {
             return Ok(Some(snapshot));
@@ -155,7 +157,13 @@ impl Archiver {
         let mut stored =
             self.backend.run(|| self.indexed.archive(&options, &source, template, &source.paths()))?;
         let size = source.complete(&mut stored)?;
-        let mut file = SnapshotFile { id: blank.id, parent: earlier.parent, parents: Vec::new(), ..stored };
+        let mut file = SnapshotFile {
+            id: blank.id,
+            original: None,
+            parent: earlier.parent,
+            parents: Vec::new(),
+            ..stored
+        };
         if let (Some(summary), Some(before)) = (&mut file.summary, &earlier.summary) {
             summary.data_added += before.data_added;
             summary.data_added_packed += before.data_added_packed;
@@ -250,7 +258,7 @@ pub fn publish(
         let mut checker = Checker::new(repository, &index);
         let mut snapshots = repository.snapshots()?;
         let damage = checker.damage(&snapshot)?;
-        if damage.is_some() || repository.findings.is_suspected()? {
+        if damage.is_some() || snapshots.iter().any(is_rewritten) || repository.findings.is_suspected()? {
             checker.check_all(&snapshots, report)?;
         }
         if let Some(damage) = damage {

@@ -2,6 +2,9 @@
 //!
 //! Checking all snapshots takes as long as reading all their directory listings, so it happens only while the node
 //! suspects damage. [`Findings`] remembers that suspicion between orders.
+//!
+//! `restic repair snapshots` makes a snapshot consistent by cutting the missing data out of its files. It keeps the
+//! snapshot's summary, so a *rewritten* snapshot is damaged if it has fewer files or bytes than its summary says.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -27,6 +30,15 @@ pub(super) struct Checker<'a> {
     index: &'a Index,
     /// The trees below which nothing is missing.
     complete: BTreeSet<Id>,
+    /// What is below the trees of rewritten snapshots.
+    totals: BTreeMap<Id, TreeTotal>,
+}
+
+/// The number of entries other than directories, and the sum of their lengths.
+#[derive(Clone, Copy, Default)]
+struct TreeTotal {
+    files: u64,
+    bytes: u64,
 }
 
 /// The parts of a tree that refer to other blobs.
@@ -40,6 +52,13 @@ struct Reference {
     name: String,
     content: Option<Vec<Id>>,
     subtree: Option<Id>,
+    #[serde(default)]
+    size: u64,
+}
+
+/// Whether another program has written this snapshot in place of one of mesita's.
+pub(super) fn is_rewritten(snapshot: &SnapshotFile) -> bool {
+    snapshot.original.is_some()
 }
 
 impl Findings {
@@ -82,7 +101,7 @@ impl Findings {
 
 impl<'a> Checker<'a> {
     pub(super) fn new(repository: &'a Repository, index: &'a Index) -> Self {
-        Self { repository, index, complete: BTreeSet::new() }
+        Self { repository, index, complete: BTreeSet::new(), totals: BTreeMap::new() }
     }
 
     /// Describes the first thing that a snapshot lacks. Returns `None` if it is complete.
@@ -97,7 +116,7 @@ impl<'a> Checker<'a> {
             let Some(tree) = self.index.read_tree::<References>(self.repository, &id)? else {
                 return Ok(Some(lacks(self.repository, &format!("{path}/"))));
             };
-            for Reference { name, content, subtree } in tree.nodes.unwrap_or_default() {
+            for Reference { name, content, subtree, .. } in tree.nodes.unwrap_or_default() {
                 if content.iter().flatten().any(|chunk| self.index.find(BlobType::Data, chunk).is_none()) {
                     return Ok(Some(lacks(self.repository, &format!("{path}/{name}"))));
                 }
@@ -105,7 +124,43 @@ impl<'a> Checker<'a> {
             }
         }
         self.complete.append(&mut visited);
-        Ok(None)
+        self.truncation(snapshot)
+    }
+
+    /// Describes what a rewritten snapshot has lost, if anything.
+    pub(super) fn truncation(&mut self, snapshot: &SnapshotFile) -> Result<Option<String>> {
+        let Some(summary) = snapshot.summary.as_ref().filter(|_| is_rewritten(snapshot)) else {
+            return Ok(None);
+        };
+        let total = self.total(&snapshot.tree)?;
+        let files = summary.total_files_processed.saturating_sub(total.files);
+        let bytes = summary.total_bytes_processed.saturating_sub(total.bytes);
+        Ok((files > 0 || bytes > 0).then(|| {
+            format!(
+                "another program, such as `restic repair snapshots`, has removed data from its snapshot in {} \
+                 (missing files: {files}, missing bytes: {bytes})",
+                self.repository.name
+            )
+        }))
+    }
+
+    fn total(&mut self, id: &Id) -> Result<TreeTotal> {
+        if let Some(known) = self.totals.get(id) {
+            return Ok(*known);
+        }
+        self.repository.files.meter.advance(1)?;
+        let tree = self.index.read_tree::<References>(self.repository, id)?;
+        let mut total = TreeTotal::default();
+        for node in tree.and_then(|tree| tree.nodes).unwrap_or_default() {
+            let part = match node.subtree {
+                Some(subtree) => self.total(&subtree)?,
+                None => TreeTotal { files: 1, bytes: node.size },
+            };
+            total.files = total.files.saturating_add(part.files);
+            total.bytes = total.bytes.saturating_add(part.bytes);
+        }
+        self.totals.insert(*id, total);
+        Ok(total)
     }
 
     /// Checks all snapshots. The suspicion lasts as long as one of them is damaged, because a later backup may repair it.

@@ -5,15 +5,17 @@
 
 use rustic_core::repofile::SnapshotFile;
 
+use super::check::is_rewritten;
+
 const EPOCH_TAG_PREFIX: &str = "clock-reset-";
 
 fn epoch(snapshot: &SnapshotFile) -> u64 {
     snapshot.tags.iter().filter_map(|tag| tag.strip_prefix(EPOCH_TAG_PREFIX)?.parse().ok()).max().unwrap_or(0)
 }
 
-/// Sorts snapshots, oldest first.
+/// Sorts snapshots, oldest first. A snapshot comes after its rewritten copies, so it is the one that its tag refers to.
 pub(super) fn sort(snapshots: &mut [SnapshotFile]) {
-    snapshots.sort_by_key(|snapshot| (epoch(snapshot), snapshot.time.timestamp()));
+    snapshots.sort_by_key(|snapshot| (epoch(snapshot), snapshot.time.timestamp(), !is_rewritten(snapshot)));
 }
 
 /// Tags a new snapshot, if necessary, so that it is sorted after `last`.

@@ -14,7 +14,7 @@ use rustic_core::Id;
 use rustic_core::repofile::{BlobType, Node, SnapshotFile, Tree};
 
 use super::backup::is_dump;
-use super::check::lacks;
+use super::check::{Checker, lacks};
 use super::files::part_of;
 use super::index::{Blob, Index};
 use super::lock::{Lock, LockKind};
@@ -86,6 +86,9 @@ impl SnapshotReader {
         let snapshot = self.find(repository)?;
         let index = Index::load(repository)?;
         index.corrupt_files().iter().try_for_each(|id| repository.findings.note_corrupt(id))?;
+        if let Some(truncation) = Checker::new(repository, &index).truncation(&snapshot)? {
+            return Err(damage_error(self.damage.insert(truncation)));
+        }
         let position = (Vec::new(), 0);
         let damage = &mut self.damage;
         let mut batch =

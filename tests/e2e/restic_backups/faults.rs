@@ -94,6 +94,14 @@ impl Scenario {
         paths.filter(|path| path.is_file()).collect()
     }
 
+    /// Removes the largest pack that is not one of these. It has the contents of the files.
+    fn remove_new_contents(&self, earlier_packs: &BTreeSet<PathBuf>) {
+        let packs = self.repository_files("data");
+        let largest =
+            packs.difference(earlier_packs).max_by_key(|path| path.metadata().expect("a size").len());
+        fs::remove_file(largest.expect("a pack")).expect("removed");
+    }
+
     /// Runs a command, and kills the node a random time after the event. Then restarts the node, and waits until it has
     /// finished the operation. Returns `false` if the command finished before the node could be killed.
     fn interrupt(&mut self, line: &str, event: Event) -> bool {
@@ -268,10 +276,8 @@ fn a_deleted_pack_file_damages_only_the_backup_that_needs_it() {
     let earlier_packs = scenario.repository_files("data");
     let number = scenario.change_and_back_up();
     assert!(scenario.damaged().is_empty());
-    // The largest new pack has the file contents. The next backup can upload only the smaller file again.
-    let packs = scenario.repository_files("data");
-    let largest = packs.difference(&earlier_packs).max_by_key(|path| path.metadata().expect("a size").len());
-    fs::remove_file(largest.expect("a pack")).expect("removed");
+    // The next backup can upload only the smaller file again.
+    scenario.remove_new_contents(&earlier_packs);
 
     scenario.change_and_back_up();
     let warning = format!("backup {number} of {} is damaged", scenario.shop.volume);
@@ -285,4 +291,25 @@ fn a_deleted_pack_file_damages_only_the_backup_that_needs_it() {
     scenario.expected.remove(&number);
     scenario.check_backups(&[]);
     scenario.check_with_restic();
+}
+
+#[test]
+fn a_backup_that_restic_has_truncated_is_damaged_and_does_not_affect_later_ones() {
+    let Some(mut scenario) = Scenario::start() else { return };
+    scenario.change_and_back_up();
+    let earlier_packs = scenario.repository_files("data");
+    scenario.change_files();
+    // A backup reuses a directory of its parent only if the directory had not changed for two seconds.
+    let changed = fs::metadata(scenario.shop.data.join("rewritten")).and_then(|file| file.modified());
+    let changed = changed.expect("a time");
+    wait_for("the files to settle", || (changed.elapsed().ok()?.as_secs() > 3).then_some(()));
+    scenario.shop.run("volume backup DATA");
+    let truncated = scenario.expect_new_backup();
+    scenario.remove_new_contents(&earlier_packs);
+    Restic::in_directory(&scenario.shop, &scenario.shop.path(STORE)).repair();
+
+    scenario.shop.run("volume backup DATA");
+    scenario.expect_new_backup();
+    wait_for("the damage", || (scenario.damaged() == [truncated]).then_some(()));
+    scenario.check_backups(&[truncated]);
 }

@@ -56,6 +56,12 @@ impl<'a> Restic<'a> {
         self.run("check --read-data");
     }
 
+    /// Follows restic's advice after the loss of a pack file. This truncates the files whose data is missing.
+    pub(super) fn repair(&self) {
+        self.run("repair index");
+        self.run("repair snapshots --forget");
+    }
+
     /// The tag of each snapshot, sorted.
     pub(super) fn tags(&self) -> Vec<String> {
         let snapshots: Vec<Value> = serde_json::from_slice(&self.run("snapshots --json")).expect("JSON");
