@@ -184,17 +184,29 @@ impl Projects {
     }
 
     /// The last release that succeeded before the current definitions were first deployed. So each further rollback goes further
-    /// back, and none returns to what a user has just left.
+    /// back, and none returns to what a user has just left, unless leaving it has failed.
     #[must_use]
     pub fn previous_release(&self, project: &str) -> Option<&ReleaseRecord> {
-        let mut first = self.last_deployment(project)?.number;
-        while let Some(earlier) = self.release(project, first).and_then(|one| ReleaseOrder::of(one).restores)
+        let last = self.last_deployment(project)?;
+        let first = self.first_deployment(project, last.number);
+        if matches!(verdict_of(last), Some(Verdict::Failed(_)))
+            && let Some(success) = self.last_success(project)
+            && self.first_deployment(project, success.number) != first
         {
-            first = earlier;
+            return Some(success);
         }
         self.releases(project)
             .iter()
             .rfind(|release| release.number < first && is_restorable_success(release))
+    }
+
+    /// The number of the release that introduced the definitions of this one, which may be a rollback.
+    fn first_deployment(&self, project: &str, mut number: u64) -> u64 {
+        while let Some(earlier) = self.release(project, number).and_then(|one| ReleaseOrder::of(one).restores)
+        {
+            number = earlier;
+        }
+        number
     }
 
     /// The definitions that the last removal of each app has kept, by id, unless the project has ended since. Some of these apps

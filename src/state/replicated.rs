@@ -7,6 +7,7 @@ use std::sync::Arc;
 use mesita_api::service as wire;
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
+use mesita_definitions::{AppSpec, needed_secrets};
 pub use wire::{Action, AppVersion, Attribute, Failure, Instance, InstanceEnd, VolumeLocation};
 
 use super::capacity::{CapacityHold, CapacityHolds};
@@ -270,6 +271,11 @@ impl State {
     #[must_use]
     pub fn secrets(&self) -> &Arc<Secrets> {
         &self.secrets
+    }
+
+    /// The secrets that an app needs and that do not exist.
+    pub fn missing_secrets<'a>(&self, app: &'a AppSpec) -> impl Iterator<Item = &'a str> {
+        needed_secrets(&app.definition).filter(move |name| self.secrets.get(name).is_none())
     }
 
     /// The images that the masters keep.

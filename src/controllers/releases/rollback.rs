@@ -14,7 +14,7 @@ use mesita_api::projects::{
     Apply, Goal, Monitoring, ProjectChange, ReleaseFailure, Rollback, ServiceAction, ServiceDefinition,
     Verdict,
 };
-use mesita_definitions::{AppSpec, DependencyCondition, needed_secrets};
+use mesita_definitions::{AppSpec, DependencyCondition};
 use mesita_state::{EndRelease, Operation, ReleaseRecord, project_group};
 use serde_json::json;
 
@@ -123,11 +123,9 @@ impl<'a> ReleaseDraft<'a> {
         })
     }
 
-    /// Rejects a definition whose secret has been removed. Its instances could not start, and a route without its password
-    /// file would close immediately.
+    /// Rejects a definition whose secret has been removed, because its instances could not start.
     fn check_secrets_exist(&self, service: &AppSpec, release: u64) -> Result<(), MarathonError> {
-        let is_missing = |name: &&str| self.state.secrets().get(name).is_none();
-        match needed_secrets(&service.definition).find(is_missing) {
+        match self.state.missing_secrets(service).next() {
             None => Ok(()),
             Some(secret) => Err(MarathonError::BadRequest(format!(
                 "cannot roll back: in release {release}, {} uses the secret {secret}, which no longer exists; run \

@@ -66,11 +66,7 @@ impl Services {
     /// Whether a secret does not exist that an app needs. Until somebody sets it, the framework launches no instance of
     /// the app, and replaces none.
     pub(super) fn lacks_secret(&self, app: &AppSpec) -> bool {
-        self.missing_secrets(app).next().is_some()
-    }
-
-    fn missing_secrets<'a>(&self, app: &'a AppSpec) -> impl Iterator<Item = &'a str> {
-        needed_secrets(&app.definition).filter(move |name| self.state.secrets().get(name).is_none())
+        self.state.missing_secrets(app).next().is_some()
     }
 
     /// The secrets that have got another value since an instance of an app was launched with them.
@@ -92,7 +88,7 @@ impl Services {
         if self.missing_ignoring_delay(id) == 0 {
             return None;
         }
-        let missing: BTreeSet<&str> = self.missing_secrets(&target.app).collect();
+        let missing: BTreeSet<&str> = self.state.missing_secrets(&target.app).collect();
         let names: Vec<&str> = missing.into_iter().collect();
         Some(match names.as_slice() {
             [name] => PlacementFailure {

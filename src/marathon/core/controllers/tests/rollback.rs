@@ -204,6 +204,18 @@ fn each_rollback_goes_further_back_and_skips_what_never_succeeded() {
 }
 
 #[test]
+fn after_a_failed_rollback_the_next_one_returns_to_the_last_working_release() {
+    let mut script = Script::with_project(&[web("1", &[])]);
+    for version in ["2", "3"] {
+        script.deploy(&deployment(&[web(version, &[])], false));
+    }
+    let failed = script.release(&rollback(Some(2))).release;
+    script.run_for(seconds(601));
+    assert!(script.cause(failed).is_some(), "{:?}", script.verdict(failed));
+    assert_eq!(script.state.projects().previous_release("shop").map(|release| release.number), Some(3));
+}
+
+#[test]
 fn the_history_is_bounded_and_keeps_the_last_success_with_its_files() {
     let archive = |number: u8| ArchiveId { digest: [number; 32], size_bytes: 1 };
     let version = |number: u8| {
