@@ -16,7 +16,7 @@ use super::contention::{check_replaceable, transfer_of};
 use super::copies::{current_copy, enforces_copies, is_copy_reachable, responsible_machine};
 use super::copy_advice::loss_advice;
 use super::folders::lost_folder_warnings;
-use super::machines::{Loads, machine_loads};
+use super::machines::{Loads, loads_for_volumes};
 use super::transfer_plan::usable_store;
 use super::volume_groups::{Grouping, NoRoom, VolumeGroup, other_volumes, place_group_among, volume_groups};
 use super::volume_kind::{HasVolumeKind, VolumeKind};
@@ -34,7 +34,7 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
         return plan;
     }
     let written_together = volume_groups(view, Grouping::Written);
-    let mut loads = machine_loads(view);
+    let mut loads = loads_for_volumes(view);
     for group in &volume_groups(view, Grouping::Mounted) {
         if group.services.is_empty() {
             let saved =

@@ -370,8 +370,27 @@ fn check_target(
             to.name
         )));
     }
-    place_group(view, group, agent, &mut loads_for_volumes(view))
-        .or_else(|problem| refused(format!("cannot place {name} on {} because {problem}", to.name)))
+    placement_problem(view, group, agent).map_or(Ok(()), refused)
+}
+
+fn placement_problem(view: &dyn PlacementView, group: &VolumeGroup, agent: &KnownAgent) -> Option<String> {
+    let problem = place_group(view, group, agent, &mut loads_for_volumes(view)).err()?;
+    let name = group.volumes.first().map_or("", |volume| &volume.name);
+    Some(format!("cannot place {name} on {} because {problem}", agent.machine().name))
+}
+
+/// Why the services of a move must not stop for it. Its target may have filled up since the move began.
+pub(super) fn move_target_problem(view: &dyn PlacementView, transfer: &Transfer) -> Option<String> {
+    if transfer.purpose != Purpose::Move || transfer.phase != Phase::Copying {
+        return None;
+    }
+    let group = VolumeGroup {
+        volumes: transfer.volumes.clone(),
+        services: transfer.services.clone(),
+        machine: Some(transfer.from.clone()),
+    };
+    let problem = placement_problem(view, &group, view.nodes().get(&transfer.to.agent_id)?)?;
+    Some(format!("{problem}; the data stays on {}", transfer.from.name))
 }
 
 /// The machine on which a group gets other data: the one that the user names, else its own, else one with room.

@@ -31,7 +31,7 @@ use super::replica_restores::{joint_transfers, missing_primary};
 use super::reservations::reservation_of;
 use super::surveys::Surveys;
 use super::transfer_orders::phase_orders;
-use super::transfer_plan::{backup_source_problem, choice_problem, known_backup};
+use super::transfer_plan::{backup_source_problem, choice_problem, known_backup, move_target_problem};
 use super::transfer_updates::{end_transfer, next_phase, restart_transfer};
 use super::transfer_waits::{blocking_task, failed_service, unstarted_service};
 use super::volume_groups::is_abandoned_volume;
@@ -251,6 +251,9 @@ impl TransferWork {
             return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
         }
         if self.done >= orders.len() {
+            if let Some(problem) = move_target_problem(view, transfer) {
+                return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
+            }
             // The wait for a joint transfer is no stall.
             self.advanced_at = now.mono;
             self.is_complete = true;

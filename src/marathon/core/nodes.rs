@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use mesita_api::agent_names::machine_name;
 use mesita_api::task_labels::ONE_OFF;
+use mesita_api::transfers::Purpose;
 use mesita_controllers::{AgentAvailability, KnownAgent, Nodes, Scale};
 use mesita_definitions::{AppSpec, Behavior, Constraint, Operator};
 use mesita_messages::architectures::{Processor, listed};
@@ -115,6 +116,12 @@ impl Services {
     /// Tells the framework what the tasks of other frameworks use, so that it moves no volume to a node that they fill.
     pub fn set_other_tasks(&mut self, usage: mesita_controllers::OtherTasks) {
         self.nodes.other_tasks = usage;
+    }
+
+    /// Whether the framework is about to move volumes, and so needs current values from [`Self::set_other_tasks`].
+    #[must_use]
+    pub fn watches_other_tasks(&self) -> bool {
+        self.records.open_transfers().any(|transfer| transfer.purpose == Purpose::Move)
     }
 
     /// Names the nodes that an app does not use, because their processors cannot run its image.

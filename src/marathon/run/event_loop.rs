@@ -32,6 +32,7 @@ use tokio::sync::{mpsc, oneshot};
 use self::observers::Observers;
 use super::changes::ChangeQueue;
 use super::handle::MasterHandles;
+use super::other_tasks;
 use super::prober::Prober;
 use super::requests::{self, Answer, Confinement, Proposal, RequestContext};
 use super::secrets::add_values;
@@ -97,6 +98,8 @@ enum LoopEvent {
     },
     /// An answer for the core.
     Input(Box<Input>),
+    /// What other frameworks use.
+    OtherTasks(Result<mesita_controllers::OtherTasks, ApiError>),
     /// A client has stopped reading events.
     ReaderLeft,
     /// The registry did not accept a proposal, which ends the term.
@@ -133,6 +136,8 @@ struct Term {
     /// The directory, while it waits for changes.
     directory: Option<oneshot::Sender<ReadinessReport>>,
     observers: Observers,
+    /// When the tasks of other frameworks may be looked up again. `None` during a lookup.
+    next_task_lookup: Option<Mono>,
 }
 
 impl Term {
@@ -254,6 +259,7 @@ impl ServiceLoop {
             waiting_requests,
             observers,
             directory: None,
+            next_task_lookup: Some(now.mono),
         }
     }
 
@@ -317,6 +323,24 @@ impl ServiceLoop {
             term.core.fail_unplaceable(&requests::cluster_agents(&view), self.clock.now(), &mut effects);
         }
         self.perform(term, effects);
+        self.look_up_other_tasks(term);
+    }
+
+    /// Keeps the core informed of other frameworks during a move. The core wakes the loop every second then.
+    fn look_up_other_tasks(&self, term: &mut Term) {
+        let is_due = term.next_task_lookup.is_some_and(|at| at <= self.clock.now().mono);
+        if !is_due || !term.core.watches_other_tasks() {
+            return;
+        }
+        term.next_task_lookup = None;
+        let operator = Arc::clone(&self.master.operator);
+        let state = Arc::clone(&term.seen);
+        let events = term.events.clone();
+        tokio::spawn(async move {
+            let usage = other_tasks::look_up(operator.as_ref(), &state).await;
+            // The term may be over.
+            let _ = events.send(LoopEvent::OtherTasks(usage));
+        });
     }
 
     fn on_event(&self, term: &mut Term, event: LoopEvent, effects: &mut Vec<Effect>) {
@@ -356,6 +380,14 @@ impl ServiceLoop {
                 }
             }
             LoopEvent::Input(input) => *input,
+            LoopEvent::OtherTasks(usage) => {
+                term.next_task_lookup = Some(self.clock.now().mono.after(other_tasks::LOOKUP_INTERVAL));
+                match usage {
+                    Ok(usage) => term.core.set_other_tasks(usage),
+                    Err(error) => tracing::warn!(%error, "cannot list the tasks of other frameworks"),
+                }
+                return;
+            }
             LoopEvent::ReaderLeft => return self.remove_closed_readers(term),
             LoopEvent::ProposalFailed => return,
         };

@@ -1,5 +1,7 @@
 //! Asks the master how much the tasks of other frameworks use on each agent. Offers cannot show that a machine is full.
 
+use std::time::Duration;
+
 use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::resources::Resources;
@@ -9,13 +11,18 @@ use mesita_api::v1::master;
 use mesita_controllers::OtherTasks;
 use mesita_registry::core::State;
 
+/// The pause between two lookups during a move.
+pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Whether a request may place a volume on another node.
 pub(super) fn are_needed_for(request: &OperationRequest) -> bool {
     match request {
         OperationRequest::Begin { request, .. } => {
             !matches!(**request, TransferRequest::Backup { .. } | TransferRequest::Verify { .. })
         }
-        other => matches!(other, OperationRequest::Migrate(_) | OperationRequest::Rebalance(_)),
+        // The list of backups includes the plan of `volume restore --lost`.
+        OperationRequest::Backups | OperationRequest::Migrate(_) | OperationRequest::Rebalance(_) => true,
+        _ => false,
     }
 }
 

@@ -6,7 +6,7 @@ use mesita_api::migration::{MachineSet, MigrationRequest, RebalanceRequest, Rout
 use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, TransferRequest};
 use mesita_api::v1::TaskState::{TaskRunning, TaskUnreachable};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
-use mesita_controllers::{all_backups, old_copies};
+use mesita_controllers::{OtherUsage, all_backups, old_copies};
 use mesita_state::Command;
 use serde_json::{Value, json};
 
@@ -409,4 +409,25 @@ fn a_volume_does_not_move_to_a_node_without_docker() {
     nodes.change("b", |agent| agent.conditions.lacks_engine = true);
     let refusal = nodes.begin(move_to("node-b")).expect_err("rejected").to_string();
     assert!(refusal.contains("node-b does not run Docker"), "{refusal}");
+}
+
+#[test]
+fn a_move_fails_before_it_stops_the_service_if_another_framework_has_filled_its_target() {
+    let mut nodes = with_database();
+    let tasks = nodes.script.tasks();
+    nodes.begin(move_to("node-b")).expect("begun");
+    nodes.answer(&DONE);
+    assert!(nodes.script.core.watches_other_tasks());
+    let usage = OtherUsage { milli_cpus: 1_000_000, milli_mem: 0 };
+    nodes.script.core.set_other_tasks([("agent-b".to_owned(), usage)].into());
+    nodes.obey(5);
+    let ended = nodes.transfer(1);
+    assert_eq!(ended["phase"], "failed");
+    let problem = ended["problem"].as_str().expect("a problem");
+    assert!(
+        problem.ends_with("node-b does not have enough free CPUs; the data stays on node-a"),
+        "{problem}"
+    );
+    assert_eq!(nodes.script.tasks(), tasks);
+    assert!(!nodes.script.core.watches_other_tasks());
 }
