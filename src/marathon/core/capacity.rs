@@ -132,11 +132,7 @@ impl Services {
         if is_bound && holds.is_empty() && self.instances_of(id).next().is_none() {
             holds = self.inherited_holds(app);
         }
-        // A global service is not missing an instance on a node that is drained or down.
-        let awaits_node = |agent_id: &str| {
-            let agent = self.nodes.get(agent_id).filter(|_| is_bound && app.is_global);
-            agent.is_some_and(|agent| !agent.keeps_instances() && violated_constraint(agent, app).is_none())
-        };
+        let awaits_node = |agent_id: &str| is_bound && self.awaits_node(app, agent_id);
         let mut occupancy = self.occupancy(app, stopping);
         if occupancy.missing > 0 {
             // A rollback needs the room of all old instances. Once the app is ready, the rest of its release may need it instead.
@@ -178,6 +174,12 @@ impl Services {
         holds.retain(|_, hold| hold.places > 0);
         holds.iter_mut().for_each(|(agent_id, hold)| self.assign(hold, app, agent_id));
         holds
+    }
+
+    /// Whether an app is a global service whose node is drained or down. It is not missing an instance there.
+    fn awaits_node(&self, app: &AppSpec, agent_id: &str) -> bool {
+        let agent = self.nodes.get(agent_id).filter(|_| app.is_global);
+        agent.is_some_and(|agent| !agent.keeps_instances() && violated_constraint(agent, app).is_none())
     }
 
     /// The room of the instances whose data an app takes over from a stopped or removed service, as in a rename.

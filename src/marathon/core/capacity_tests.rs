@@ -331,8 +331,7 @@ fn a_renamed_database_inherits_the_room_of_its_predecessor() {
     renamed["cpus"] = json!(8);
     nodes.script.remove("/db");
     nodes.script.put(&[renamed]);
-    nodes.script.commit();
-    assert_eq!(nodes.end_killed(), ["/db on a"]);
+    assert_eq!(nodes.end_killed(), ["/db on a"], "it exits before the new hold is committed");
     nodes.start_all();
     assert_eq!([nodes.hosts("/store"), nodes.hosts("/batch")], ["a", ""]);
 }

@@ -272,8 +272,10 @@ impl Services {
         let mut forbidden =
             forbidden.or_else(|| self.agent_refusal(target, offer, volume_users, missing, now));
         if unconfirmed_agents.contains(agent_id) {
-            forbidden =
-                Some(RejectReason::UnfulfilledConstraint.because("its instance there may still be running"));
+            forbidden = Some(
+                RejectReason::UnfulfilledConstraint
+                    .because("an unreachable instance may still be running on this node"),
+            );
         }
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };
         let found = match forbidden {

@@ -143,7 +143,9 @@ impl Services {
     /// The unreachable instances whose host has been set up again as a new node, and has reported that their data is gone.
     /// They cannot be running, and a restore must not wait for them to stop.
     pub(super) fn wiped_instances(&self, id: &str) -> Vec<Arc<Instance>> {
-        let is_missing = |name: &String| self.records.volume(name).has(CopyState::Missing);
+        let is_missing = |name: &String| {
+            self.records.volume(name).current.is_some_and(|current| current.state == CopyState::Missing)
+        };
         let lost =
             self.instances_of(id).filter(|(_, status)| status.unreachable.is_some() && !status.is_over());
         let wiped = lost
