@@ -20,11 +20,14 @@ pub fn routed_address(rules: &RouteRules) -> Option<Url> {
     Url::parse(&rules.forward_auth.as_ref()?.address).filter(|url| url.service().is_none())
 }
 
-/// The names of the services in the same project that these routes use for `forward_auth`.
+/// Whether one of the routes in `own` uses another service for `forward_auth`, either by its name or by one of its routes.
 #[must_use]
-pub fn services(own: &RequestedRoutes) -> BTreeSet<String> {
+pub fn uses_service(own: &RequestedRoutes, name: &str, routes: &RequestedRoutes) -> bool {
     let auths = own.routes().filter_map(|(_, route)| own.rules_of(route)?.rules.forward_auth.as_ref());
-    auths.filter_map(|auth| Some(Url::parse(&auth.address)?.service()?.to_owned())).collect()
+    auths.filter_map(|auth| Url::parse(&auth.address)).any(|url| match url.service() {
+        Some(service) => service == name,
+        None => routes.routes().any(|(_, route)| match_rank(route, &url).is_some()),
+    })
 }
 
 /// Describes each auth address in `own` for which the ingress would respond with 503. `all` has the routes of all apps.

@@ -1,5 +1,8 @@
 //! Checks that the routes with `forward_auth` can still reach their auth services after a release. The ingress responds
 //! with 503 if they cannot.
+//!
+//! If a running service switches to another auth service, [`super::ordering`] updates it only after that one is healthy,
+//! and [`super::renames`] removes the former auth service last.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,14 +10,33 @@ use std::sync::Arc;
 use mesita_api::marathon::MarathonError;
 use mesita_definitions::routes::{ROUTES_OPTIONAL, RequestedRoutes};
 use mesita_definitions::{AppSpec, Apps, auth_routes};
-use mesita_state::project_group;
 
-use super::containers::{described, name_of};
+use super::containers::{described, name_of, service_id};
 use super::planning::ReleaseDraft;
 use super::routes::routes_of;
 
 fn all_routes(apps: &Apps) -> Vec<RequestedRoutes> {
     apps.iter().map(|(_, app)| RequestedRoutes::of(app)).collect()
+}
+
+/// Whether `auth` is an auth service of `app`. Both must be in one project.
+pub(super) fn authenticates(auth: &AppSpec, app: &AppSpec) -> bool {
+    let name = service_id(auth).rsplit('/').next().unwrap_or_default();
+    service_id(auth) != service_id(app)
+        && auth_routes::uses_service(&RequestedRoutes::of(app), name, &RequestedRoutes::of(auth))
+}
+
+/// Whether an app has a route with `forward_auth`.
+pub(super) fn has_forward_auth(app: &AppSpec) -> bool {
+    let own = RequestedRoutes::of(app);
+    own.routes().any(|(_, route)| own.rules_of(route).is_some_and(|one| one.rules.forward_auth.is_some()))
+}
+
+pub(super) fn outage_warning(app: &str, auth: &str) -> String {
+    format!(
+        "the protected routes of {app} can respond with 503 until {auth} is healthy; to avoid that, deploy {auth} \
+         before you use it in forward_auth"
+    )
 }
 
 impl ReleaseDraft<'_> {
@@ -38,21 +60,20 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
-    /// Warns if a running service switches to an auth service that has not started. The ingress applies new rules immediately.
+    /// Warns if a running service's open route gets an auth service that has not started. Protection applies immediately.
     fn warn_about_new_auth_services(&mut self, app: &AppSpec) {
         let is_running = |id: &str| self.view.live_instances(id).next().is_some();
         let Some(old) = self.before.get(app.id()).filter(|_| is_running(app.id())) else { return };
-        let earlier = auth_routes::services(&RequestedRoutes::of(old));
-        let group = project_group(self.project);
-        for name in auth_routes::services(&RequestedRoutes::of(app)).difference(&earlier) {
-            if !is_running(&format!("{group}/{name}")) {
-                self.warnings.push(format!(
-                    "the protected routes of {} can respond with 503 until {name} is healthy; to avoid that, deploy \
-                     {name} before you use it in forward_auth",
-                    name_of(app)
-                ));
-            }
+        let earlier = RequestedRoutes::of(old);
+        let own = RequestedRoutes::of(app);
+        let closes_route =
+            earlier.routes().any(|(_, route)| !earlier.is_protected(route) && own.is_protected(route));
+        if !closes_route {
+            return;
         }
+        let mut services = self.started_services();
+        services.retain(|auth| authenticates(auth, app) && !is_running(auth.id()));
+        self.warnings.extend(services.iter().map(|auth| outage_warning(name_of(app), name_of(auth))));
     }
 
     /// Warns about each service outside the release whose auth address this release removes or makes unusable.

@@ -1,10 +1,11 @@
-//! Orders the services in a release when a port or data moves from one service to another.
+//! Orders the services in a release when a port, data or a role moves from one service to another.
 //!
 //! - A service that takes over a port automatically waits until the other service's old instance has stopped. If
 //!   services are waiting for each other's ports, [`ReleaseProgress::free_swapped_ports`] stops their old instances
 //!   first.
 //! - Nothing prevents two services from mounting the same volume, so [`ReleaseDraft::order_steps`] puts the service
 //!   that takes over the data in a later deployment step.
+//! - A running service that switches to another auth service is updated in a later step than that one.
 //! - Any other cycle would deadlock, so `order_steps` rejects it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use mesita_definitions::{
 };
 use mesita_state::{Action, project_group};
 
+use super::auth_services::{authenticates, has_forward_auth, outage_warning};
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
 use super::progress::{OpenRelease, ReleaseProgress};
@@ -42,6 +44,15 @@ enum WaitCause {
     Port(u32),
     /// An old instance of the other one uses this volume, path or address.
     Data(String),
+    /// The other one is its new auth service, and must be healthy.
+    Authentication,
+}
+
+impl WaitCause {
+    /// Whether only a later deployment step makes a service wait for this.
+    fn needs_later_step(&self) -> bool {
+        matches!(self, Self::Data(_) | Self::Authentication)
+    }
 }
 
 /// The shortest cycle that begins with a wait.
@@ -64,7 +75,8 @@ impl ReleaseDraft<'_> {
     /// Adds to the steps of a deployment what moving data needs. Docker Compose lets services share the data instead.
     pub(super) fn order_steps(&mut self, steps: Vec<Vec<Action>>) -> Result<Vec<Vec<Action>>, MarathonError> {
         let mut waits = self.waits();
-        waits.retain(|wait| self.behavior == Behavior::Deploy || !matches!(wait.cause, WaitCause::Data(_)));
+        waits.retain(|wait| self.behavior == Behavior::Deploy || !wait.cause.needs_later_step());
+        self.drop_circular_auth_waits(&mut waits);
         if waits.iter().all(|wait| wait.cause == WaitCause::Dependency) {
             return Ok(steps);
         }
@@ -86,8 +98,20 @@ impl ReleaseDraft<'_> {
             );
             self.warnings.push(warning);
         }
-        let has_moving_data = waits.iter().any(|wait| matches!(wait.cause, WaitCause::Data(_)));
-        Ok(if has_moving_data { in_order(steps, &waits) } else { steps })
+        let needs_steps = waits.iter().any(|wait| wait.cause.needs_later_step());
+        Ok(if needs_steps { in_order(steps, &waits) } else { steps })
+    }
+
+    /// A service cannot wait for an auth service that is waiting for it.
+    fn drop_circular_auth_waits(&mut self, waits: &mut Vec<Wait>) {
+        while let Some(position) = waits
+            .iter()
+            .position(|wait| wait.cause == WaitCause::Authentication && cycle(wait, waits).is_some())
+        {
+            let wait = waits.remove(position);
+            let warning = outage_warning(self.name(&wait.service), self.name(&wait.other));
+            self.warnings.push(warning);
+        }
     }
 
     /// The apps that an earlier release has removed, and whose last instances have data that a service now gets.
@@ -139,7 +163,15 @@ impl ReleaseDraft<'_> {
             waits.extend(
                 needed.filter(|id| running.contains_key(id)).map(|id| wait(id, WaitCause::Dependency)),
             );
+            let own = &running[app.id()];
+            let may_switch_auth = !own.is_empty() && has_forward_auth(app);
             for other in services.iter().filter(|other| other.id() != app.id()) {
+                if may_switch_auth
+                    && authenticates(other, app)
+                    && !own.iter().any(|old| authenticates(other, old))
+                {
+                    waits.push(wait(other.id(), WaitCause::Authentication));
+                }
                 let old = &running[other.id()];
                 let port = old.iter().find_map(|old| contested_port(old, app));
                 // If the new definition of the other service keeps the port, a wait would not help.
@@ -149,8 +181,7 @@ impl ReleaseDraft<'_> {
                     waits.push(wait(other.id(), WaitCause::Port(port)));
                 }
                 // Services may share data on purpose, before the release or after it.
-                let moves =
-                    |old: &&&AppSpec| running[app.id()].iter().all(|own| shared_data(old, own).is_none());
+                let moves = |old: &&&AppSpec| own.iter().all(|own| shared_data(old, own).is_none());
                 let data = old.iter().filter(moves).find_map(|old| contested_data_or_address(old, app));
                 if let Some(data) = data
                     && contested_data_or_address(other, app).is_none()
@@ -171,14 +202,15 @@ impl ReleaseDraft<'_> {
         let other = self.name(&wait.other);
         match &wait.cause {
             WaitCause::Dependency => format!("{service} depends on {other}"),
+            WaitCause::Authentication => format!("{service} uses {other} for forward_auth"),
             WaitCause::Port(port) => format!("{service} needs port {port}, which {other} is using"),
             WaitCause::Data(data) => format!("{service} needs {data}, which {other} is using"),
         }
     }
 }
 
-/// Moves each service to the step of those that it waits for, or to the next one if it gets their data. No cycle of the waits
-/// may contain data.
+/// Moves each service to the step of those that it waits for, or to the next one if the cause needs that. No cycle of the
+/// waits may contain such a cause.
 fn in_order(steps: Vec<Vec<Action>>, waits: &[Wait]) -> Vec<Vec<Action>> {
     let last = steps.len().saturating_sub(1);
     let mut actions = BTreeMap::new();
@@ -194,7 +226,7 @@ fn in_order(steps: Vec<Vec<Action>>, waits: &[Wait]) -> Vec<Vec<Action>> {
     while has_moved {
         has_moved = false;
         for wait in waits {
-            let earliest = actions[&wait.other].0 + usize::from(matches!(wait.cause, WaitCause::Data(_)));
+            let earliest = actions[&wait.other].0 + usize::from(wait.cause.needs_later_step());
             if let Some((step, _)) = actions.get_mut(&wait.service).filter(|(step, _)| *step < earliest) {
                 *step = earliest;
                 has_moved = true;

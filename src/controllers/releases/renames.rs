@@ -1,4 +1,5 @@
-//! Removes the old service last when a release moves its routes to another service, as in a rename.
+//! Removes the old service last when a release moves its routes, or its role in `forward_auth`, to another service, as
+//! in a rename.
 //!
 //! 1. [`ReleaseDraft::postpone_removals`] keeps the old service and gives it the [`REMOVED_BY_RELEASE`] label. The
 //!    ingress then sends it requests only while the new service has no ready instance.
@@ -16,6 +17,7 @@ use mesita_api::task_labels::CONTAINER_NAME;
 use mesita_definitions::routes::REMOVED_BY_RELEASE;
 use mesita_definitions::{AppSpec, contested_data_or_address};
 
+use super::auth_services::authenticates;
 use super::containers::{name_of, service_id};
 use super::planning::ReleaseDraft;
 use super::ports::common_ports;
@@ -59,7 +61,13 @@ impl ReleaseDraft<'_> {
                 continue;
             }
             let routes = routes_of(old);
-            let successor = services.iter().find(|new| !routes_of(new).is_disjoint(&routes));
+            // The running instances of a protected service need their auth service until they are replaced.
+            let is_protected_by_old = |new: &AppSpec| {
+                let mut live = self.view.statuses(new.id()).filter(|status| !status.is_over);
+                live.any(|status| status.app.is_some_and(|running| authenticates(old, running)))
+            };
+            let successor =
+                services.iter().find(|new| !routes_of(new).is_disjoint(&routes) || is_protected_by_old(new));
             match (self.obstacle(old, &services), successor) {
                 (None, _) => {
                     hands_over |= successor.is_some();

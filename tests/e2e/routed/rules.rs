@@ -223,3 +223,32 @@ fn a_release_that_never_becomes_healthy_does_not_open_a_protected_route() {
     site.run("deploy");
     site.wait_for_status("", "http://shop.example/", 200);
 }
+
+#[test]
+fn renaming_an_auth_service_fails_no_request() {
+    let Some(site) = Site::with_masters(1) else { return };
+    let save = |name: &str, prelude: &str| {
+        let route = json!({ "host": "shop.example", "forward_auth": format!("http://{name}/") });
+        let keys = json!({ "x-mesita": { "ingress": route }, "deploy": { "update_config": { "order": "start-first" } } });
+        let web = site.web_server("echo hello >/www/index.html", keys);
+        let auth = site.web_server(&format!("{prelude}; echo ok >/www/index.html"), json!({}));
+        site.project.save(&json!({ "services": { "web": web, name: auth } }));
+    };
+    save("auth", "true");
+    site.run("deploy");
+    site.wait_for_status("", "http://shop.example/", 200);
+
+    // The new auth service starts more slowly than the service that it protects.
+    save("gate", "sleep 5");
+    let mut deploy = site.project.command(&["deploy", "--remove-orphans"]);
+    let mut deploy = deploy.env("MESITA_ADDR", site.nodes[0].master()).spawn().expect("it starts");
+    let mut failures = Vec::new();
+    let status = wait_for("the end of the deployment", || {
+        let ended = deploy.try_wait().expect("a status");
+        let reply = site.curl(0, "", "http://shop.example/");
+        failures.extend((reply.status != 200).then_some(reply));
+        ended
+    });
+    assert!(status.success() && failures.is_empty(), "{status}: {failures:?}");
+    assert!(!site.run("ps").contains("auth"));
+}

@@ -445,13 +445,47 @@ fn a_release_warns_if_it_takes_the_auth_route_of_another_project() {
 }
 
 #[test]
-fn a_release_warns_if_a_running_service_switches_to_an_auth_service_that_has_not_started() {
-    let mut script = project(&[with("auth", &[]), with("spare", &[]), protected(&[], "http://auth:4180/")]);
-    for (name, is_warned) in [("spare", false), ("gate", true)] {
-        let services = [with(name, &[]), protected(&[], &format!("http://{name}:4180/"))];
-        let warnings = script.release(&deploy(&services)).warnings.concat();
-        assert_eq!(warnings.contains(&format!("503 until {name} is healthy")), is_warned, "{warnings}");
+fn a_renamed_auth_service_is_healthy_before_its_user_switches_and_the_old_one_ends_last() {
+    let renames = [
+        (with("auth", &[]), "http://auth:4180/", with("gate", &[]), "http://gate:4180/"),
+        (
+            with("auth", &["host a.test"]),
+            "https://a.test/",
+            with("gate", &["host b.test"]),
+            "https://b.test/",
+        ),
+    ];
+    for (auth, old_address, gate, new_address) in renames {
+        let mut script = project(&[auth, protected(&[], old_address)]);
+        let old_auth = script.tasks_of("/shop/auth");
+        let old_web = script.tasks_of("/shop/web");
+        let release = script.release(&deploy_only(&[gate, protected(&["cmd v2"], new_address)]));
+        assert_eq!(release.warnings, [""; 0]);
+        let launched = script.launched_now();
+        script.run_for(seconds(30));
+        assert_eq!(launched, script.tasks_of("/shop/gate"));
+        assert_eq!((script.take_kills().len(), script.tasks_of("/shop/web")), (0, old_web.clone()));
+
+        script.update(&launched[0], TaskState::TaskRunning);
         script.start_all();
-        script.run_for(seconds(1));
+        assert_ne!(script.tasks_of("/shop/web"), old_web);
+        assert_eq!(script.tasks_of("/shop/auth"), old_auth);
+        script.finish_removals();
+        assert_eq!(script.tasks_of("/shop/auth"), [""; 0]);
+        assert_eq!(script.verdict(release.release), Some(Verdict::Succeeded));
+    }
+}
+
+#[test]
+fn a_release_warns_if_a_route_cannot_wait_for_its_new_auth_service() {
+    let open = with("web", &["host blog.test"]);
+    let cases =
+        [(open, with("gate", &[])), (protected(&[], "http://auth/"), with("gate", &["needs web=started"]))];
+    for (old, gate) in cases {
+        let mut script = project(&[with("auth", &[]), old]);
+        let release = script.release(&deploy(&[gate, protected(&["cmd v2"], "http://gate/")]));
+        assert!(release.warnings.concat().contains("503 until gate is healthy"), "{:?}", release.warnings);
+        script.start_all();
+        assert_eq!(script.verdict(release.release), Some(Verdict::Succeeded));
     }
 }
