@@ -326,23 +326,6 @@ impl ServiceLoop {
         self.look_up_other_tasks(term);
     }
 
-    /// Keeps the core informed of other frameworks during a move. The core wakes the loop every second then.
-    fn look_up_other_tasks(&self, term: &mut Term) {
-        let is_due = term.next_task_lookup.is_some_and(|at| at <= self.clock.now().mono);
-        if !is_due || !term.core.watches_other_tasks() {
-            return;
-        }
-        term.next_task_lookup = None;
-        let operator = Arc::clone(&self.master.operator);
-        let state = Arc::clone(&term.seen);
-        let events = term.events.clone();
-        tokio::spawn(async move {
-            let usage = other_tasks::look_up(operator.as_ref(), &state).await;
-            // The term may be over.
-            let _ = events.send(LoopEvent::OtherTasks(usage));
-        });
-    }
-
     fn on_event(&self, term: &mut Term, event: LoopEvent, effects: &mut Vec<Effect>) {
         let input = match event {
             LoopEvent::Subscribed(stream) => {

@@ -21,7 +21,7 @@ use mesita_registry::core::{Change, DeactivationChange, Standing};
 use super::{LoopEvent, ServiceLoop, Term};
 use crate::core::{ImageLoad, ImageLoadOutcome, Input, ProbeTarget, RollbackInputs};
 use crate::run::registry_logins::RegistryLogins;
-use crate::run::{release_inputs, secrets};
+use crate::run::{other_tasks, release_inputs, secrets};
 
 /// How long a node may take to tell its load.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,6 +39,23 @@ impl Term {
 }
 
 impl ServiceLoop {
+    /// Keeps the core informed of other frameworks during a move. The core wakes the loop every second then.
+    pub(super) fn look_up_other_tasks(&self, term: &mut Term) {
+        let is_due = term.next_task_lookup.is_some_and(|at| at <= self.clock.now().mono);
+        if !is_due || !term.core.watches_other_tasks() {
+            return;
+        }
+        term.next_task_lookup = None;
+        let operator = Arc::clone(&self.master.operator);
+        let state = Arc::clone(&term.seen);
+        let events = term.events.clone();
+        tokio::spawn(async move {
+            let usage = other_tasks::look_up(operator.as_ref(), &state).await;
+            // The term may be over.
+            let _ = events.send(LoopEvent::OtherTasks(usage));
+        });
+    }
+
     pub(super) fn prune(&self, term: &Term, round: u64, agent_id: String, request: Prune) {
         let (operator, view) = (Arc::clone(&self.master.operator), self.registry.view());
         let lost =
