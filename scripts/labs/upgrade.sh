@@ -70,7 +70,7 @@ write_projects() {
 # start VERSION HOST ARGUMENTS…: replaces the program file of the host as a package does, and starts its node.
 start() {
     ln --force "$work/$1" "$work/$2/mesita"
-    program=$work/$2/mesita start_node "${@:2}"
+    MESITA_DOCKER_HOST_PATHS=$work/one/journal program=$work/$2/mesita start_node "${@:2}"
 }
 
 # push_journal_image LABEL: moves the tag in the registry to a new image, which no node has under that tag.
@@ -89,7 +89,6 @@ push_journal_image() {
 deploy_journal() {
     start_registry
     push_journal_image first
-    mkdir "$work/one/journal"
     printf '%s\n' "JOURNAL_IMAGE=${address[client]}:5000/journal:1" "JOURNAL_DATA=$work/one/journal" >"$work/journal/.env"
     in_journal works deploy
     push_journal_image second
@@ -108,6 +107,7 @@ set_up() {
         loads+=("$!")
     done
     for load in "${loads[@]}"; do wait "$load"; done
+    mkdir "$work/one/journal"
     if is_single; then start old one --bootstrap; else start old one --bootstrap --peer-addr "${address[one]}:5052"; fi
     for name in "${hosts[@]:1}"; do
         MESITA_JOIN_TOKEN=$(mesita cluster join-token --once --expires 1h 2>/dev/null) \
