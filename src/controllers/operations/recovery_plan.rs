@@ -28,6 +28,13 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
     let mut plan = RecoveryPlan::default();
     plan.warnings.extend(view.records().unreadable().map(|(_, problem)| problem.to_owned()));
     plan.warnings.extend(lost_folder_warnings(view));
+    for transfer in view.records().open_transfers().filter(|transfer| transfer.replaces_data()) {
+        plan.warnings.push(format!(
+            "transfer {} is still replacing the data of {}; run `mesita volume transfers` to see its progress",
+            transfer.number,
+            transfer.names().join(", ")
+        ));
+    }
     let lost: Vec<&String> =
         view.records().volumes.keys().filter(|name| is_volume_lost(view, name)).collect();
     if lost.is_empty() {

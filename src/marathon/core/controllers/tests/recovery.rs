@@ -164,6 +164,17 @@ fn all_advice_about_an_empty_machine_names_the_restore_if_a_backup_is_within_rea
 }
 
 #[test]
+fn the_plan_names_a_volume_whose_restore_is_in_progress() {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    assert_eq!(disks.lose("a").restores.len(), 1);
+    disks.nodes.begin(restore("data", false)).expect("begun");
+    let plan = disks.plan();
+    assert_eq!(plan.restores, []);
+    assert!(plan.warnings.concat().contains("transfer 2 is still replacing the data of data"), "{plan:?}");
+}
+
+#[test]
 fn the_plan_names_an_unnamed_volume_that_starts_empty() {
     let mut app = mounting("/db", &["data:/data"]);
     let unnamed = "type=volume,source=db_1a,target=/cache,volume-label=mesita/service=db";
