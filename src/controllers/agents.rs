@@ -49,8 +49,10 @@ pub struct Nodes {
     faulty: BTreeSet<String>,
     /// The IDs of the agents that have never had Docker.
     without_engine: BTreeSet<String>,
-    /// As of the last request to move or restore volumes.
+    /// As of the last lookup, which precedes each decision that places a volume.
     pub other_tasks: OtherTasks,
+    /// Whether the cluster has a framework besides the built-in one.
+    pub has_other_frameworks: bool,
 }
 
 /// What the tasks of other frameworks use, by agent ID.

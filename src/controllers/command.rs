@@ -46,6 +46,9 @@ pub enum Command {
     CheckRollback(RollbackInputs),
     /// Have a node do one step of work on volumes. The number comes back with the answer.
     OrderVolumes(u64, Box<VolumeOrder>),
+    /// Update [`Nodes::other_tasks`](crate::Nodes::other_tasks), and then pass this number to
+    /// [`Operations::on_other_tasks_listed`](crate::Operations::on_other_tasks_listed).
+    ListOtherTasks(u64),
     /// Begin to drain this agent.
     Drain(String),
     /// Let this agent take tasks again.

@@ -90,6 +90,7 @@ impl Process {
                 | Effect::Prune { .. }
                 | Effect::CheckRollback(_)
                 | Effect::LoadImages(_)
+                | Effect::ListOtherTasks { .. }
                 | Effect::PingAgent { .. } => {
                     self.work.push_back(Work::Services(Box::new(success_of(effect))));
                 }
@@ -134,6 +135,10 @@ fn success_of(effect: Effect) -> service::Input {
         }
         Effect::PingAgent { app_id, agent_id } => {
             service::Input::AgentPinged { app_id, agent_id, has_answered: true }
+        }
+        // The room on a move's target is not modeled.
+        Effect::ListOtherTasks { round } => {
+            service::Input::OtherTasksListed { round, usage: Ok(Default::default()) }
         }
         other => panic!("{other:?} is no question"),
     }

@@ -296,6 +296,14 @@ impl Operations {
         self.on_order_answered(order_number, answer.state, now);
     }
 
+    /// Handles the outcome of [`Command::ListOtherTasks`].
+    pub fn on_other_tasks_listed(&mut self, order_number: u64, outcome: Result<(), String>, now: Mono) {
+        self.is_due = true;
+        if let Some(work) = self.transfers.values_mut().find(|work| work.open_order == Some(order_number)) {
+            work.on_other_tasks_listed(outcome, now);
+        }
+    }
+
     /// Handles the answer of a node to an order.
     pub fn on_order_answered(&mut self, order_number: u64, state: OrderState, now: Now) {
         self.is_due = true;

@@ -381,9 +381,6 @@ fn placement_problem(view: &dyn PlacementView, group: &VolumeGroup, agent: &Know
 
 /// Why the services of a move must not stop for it. Its target may have filled up since the move began.
 pub(super) fn move_target_problem(view: &dyn PlacementView, transfer: &Transfer) -> Option<String> {
-    if transfer.purpose != Purpose::Move || transfer.phase != Phase::Copying {
-        return None;
-    }
     let group = VolumeGroup {
         volumes: transfer.volumes.clone(),
         services: transfer.services.clone(),

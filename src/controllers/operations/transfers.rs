@@ -19,7 +19,7 @@ use std::time::Duration;
 use mesita_api::transfers::{
     OTHER_VOLUME_REMEDY, OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume, own_volume,
 };
-use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
+use mesita_api::volume_orders::{OrderState, TransferError};
 use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
 
 use super::contention::{has_lost_its_services, is_slow_upload, mark_slow_upload};
@@ -93,6 +93,8 @@ pub(super) struct TransferWork {
     has_leftovers: bool,
     /// Since when the work waits for tasks that use the volumes.
     blocked_since: Option<Mono>,
+    /// Whether the tasks of other frameworks have been listed since the last step or wait.
+    knows_other_tasks: bool,
     /// Whether the last check has found nothing left to do in this phase.
     is_complete: bool,
 }
@@ -129,6 +131,7 @@ impl TransferWork {
             awaits_surveys: if needs_surveys { Some(agenda.last_order) } else { None },
             has_leftovers: false,
             blocked_since: None,
+            knows_other_tasks: false,
             is_complete: false,
         }
     }
@@ -167,6 +170,16 @@ impl TransferWork {
                 self.retry_at = Some(now.after(RETRY_DELAY));
             }
         }
+    }
+
+    pub(super) fn on_other_tasks_listed(&mut self, outcome: Result<(), String>, now: Mono) {
+        if let Err(problem) = outcome {
+            let reason = format!("cannot list the tasks of other frameworks: {problem}");
+            return self.on_answer(OrderState::Failed(TransferError::passing(reason)), now);
+        }
+        self.open_order = None;
+        self.failure = None;
+        self.knows_other_tasks = true;
     }
 
     /// Whether this is the work on the present attempt and phase of its transfer.
@@ -244,6 +257,7 @@ impl TransferWork {
         let mut orders = phase_orders(view, transfer);
         if let Some((limit, problem)) = wait_for_services(view, transfer, self.done >= orders.len()) {
             self.advanced_at = now.mono;
+            self.knows_other_tasks = false;
             let since = *self.blocked_since.get_or_insert(now.mono);
             if now.mono.since(since) < limit {
                 return None;
@@ -251,7 +265,12 @@ impl TransferWork {
             return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
         }
         if self.done >= orders.len() {
-            if let Some(problem) = move_target_problem(view, transfer) {
+            let stops_for_move = transfer.purpose == Purpose::Move && transfer.phase == Phase::Copying;
+            if stops_for_move && view.nodes().has_other_frameworks && !self.knows_other_tasks {
+                self.give_order(context, agenda, Command::ListOtherTasks);
+                return None;
+            }
+            if stops_for_move && let Some(problem) = move_target_problem(view, transfer) {
                 return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
             }
             // The wait for a joint transfer is no stall.
@@ -279,12 +298,13 @@ impl TransferWork {
             }
             self.dumped_runs.push(run);
         }
-        self.give_order(context, agenda, orders.swap_remove(self.done));
+        let order = Box::new(orders.swap_remove(self.done));
+        self.give_order(context, agenda, |number| Command::OrderVolumes(number, order));
         None
     }
 
     /// Gives the order of the present step, unless it awaits its answer or its next attempt.
-    fn give_order(&mut self, context: &mut Context, agenda: &mut Agenda, order: VolumeOrder) {
+    fn give_order(&mut self, context: &mut Context, agenda: &mut Agenda, order: impl FnOnce(u64) -> Command) {
         if let Some(at) = self.retry_at
             && at > context.now.mono
         {
@@ -295,7 +315,7 @@ impl TransferWork {
         if self.open_order.is_none() {
             let order_number = agenda.next_order_number();
             self.open_order = Some(order_number);
-            context.commands.push(Command::OrderVolumes(order_number, Box::new(order)));
+            context.commands.push(order(order_number));
         }
     }
 }

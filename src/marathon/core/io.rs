@@ -12,7 +12,7 @@ use mesita_api::transfers::BackupFile;
 use mesita_api::v1::scheduler;
 use mesita_api::volume_orders::{OrderState, VolumeOrder};
 use mesita_api::{ApiError, marathon, v1};
-use mesita_controllers::{InputsVerdict, RollbackInputs};
+use mesita_controllers::{InputsVerdict, OtherTasks, RollbackInputs};
 use mesita_state::{Command, Deployment, Reply, State};
 
 use super::image_loads::{ImageLoad, ImageLoadOutcome};
@@ -127,6 +127,13 @@ pub enum Input {
         file: Box<BackupFile>,
         /// The state of the order, and what the node has learned about the repository.
         answer: Box<RepositoryAnswer>,
+    },
+    /// The answer to [`Effect::ListOtherTasks`].
+    OtherTasksListed {
+        /// The number from the effect.
+        round: u64,
+        /// What the tasks use, or why the master did not list them.
+        usage: Result<OtherTasks, String>,
     },
     /// [`Effect::CheckVotes`] has found that no master on standby votes.
     HandedOver {
@@ -302,6 +309,11 @@ pub enum Effect {
         round: u64,
         /// The order.
         order: Box<VolumeOrder>,
+    },
+    /// Ask the master what the tasks of other frameworks use; [`Input::OtherTasksListed`] follows.
+    ListOtherTasks {
+        /// Comes back with the answer.
+        round: u64,
     },
     /// Begin to drain an agent as an operator would, or let it take tasks again.
     SetAvailability {

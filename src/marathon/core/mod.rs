@@ -155,6 +155,7 @@ pub use mesita_controllers::{
     plan,
 };
 pub use metrics::ServiceCounters;
+pub(crate) use nodes::has_other_frameworks;
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
 pub use pod_tasks::ContainerTask;
 pub use readiness::ReadinessResult;

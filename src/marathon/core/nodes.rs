@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use mesita_api::agent_names::machine_name;
 use mesita_api::task_labels::ONE_OFF;
-use mesita_api::transfers::Purpose;
 use mesita_controllers::{AgentAvailability, KnownAgent, Nodes, Scale};
 use mesita_definitions::{AppSpec, Behavior, Constraint, Operator};
 use mesita_messages::architectures::{Processor, listed};
@@ -98,12 +97,22 @@ fn known_agent(entry: &AgentEntry) -> Option<KnownAgent> {
     })
 }
 
+/// Whether the registry has a framework besides the built-in one.
+pub(crate) fn has_other_frameworks(state: &State) -> bool {
+    let own = state.service().framework_id();
+    state.frameworks().any(|(id, _)| Some(id.as_str()) != own)
+}
+
 impl Services {
     /// Tells the framework how the agents in the registry differ from those in the state that it has seen last, and
     /// how operators share and maintain them.
     pub fn refresh_agents(&mut self, seen: &State, view: &State) {
         self.sharing = Arc::clone(view.sharing());
         self.windows.set_schedule(view.maintenance());
+        self.nodes.has_other_frameworks = has_other_frameworks(view);
+        if !self.nodes.has_other_frameworks {
+            self.nodes.other_tasks.clear();
+        }
         let present = view.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
         self.set_nodes(present.map(|(_, agent)| agent.node));
         let present = view.agents().filter(|(_, agent)| agent.standing == Standing::Admitted);
@@ -116,12 +125,6 @@ impl Services {
     /// Tells the framework what the tasks of other frameworks use, so that it moves no volume to a node that they fill.
     pub fn set_other_tasks(&mut self, usage: mesita_controllers::OtherTasks) {
         self.nodes.other_tasks = usage;
-    }
-
-    /// Whether the framework is about to move volumes, and so needs current values from [`Self::set_other_tasks`].
-    #[must_use]
-    pub fn watches_other_tasks(&self) -> bool {
-        self.records.open_transfers().any(|transfer| transfer.purpose == Purpose::Move)
     }
 
     /// Names the nodes that an app does not use, because their processors cannot run its image.

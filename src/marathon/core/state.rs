@@ -198,6 +198,10 @@ impl Services {
             Input::RepositoryAnswered { round, file, answer } => {
                 self.operations.on_repository_answered(round, *file, *answer, now);
             }
+            Input::OtherTasksListed { round, usage } => {
+                let outcome = usage.map(|usage| self.set_other_tasks(usage));
+                self.operations.on_other_tasks_listed(round, outcome, now.mono);
+            }
             Input::FoldersInspected { agent_id, contents } => self.on_folders_inspected(agent_id, contents),
             Input::HandedOver { revision } => self.operations.on_handed_over(&self.state, revision),
             Input::Load(sample) => self.run_controller(

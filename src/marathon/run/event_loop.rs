@@ -32,7 +32,6 @@ use tokio::sync::{mpsc, oneshot};
 use self::observers::Observers;
 use super::changes::ChangeQueue;
 use super::handle::MasterHandles;
-use super::other_tasks;
 use super::prober::Prober;
 use super::requests::{self, Answer, Confinement, Proposal, RequestContext};
 use super::secrets::add_values;
@@ -98,8 +97,6 @@ enum LoopEvent {
     },
     /// An answer for the core.
     Input(Box<Input>),
-    /// What other frameworks use.
-    OtherTasks(Result<mesita_controllers::OtherTasks, ApiError>),
     /// A client has stopped reading events.
     ReaderLeft,
     /// The registry did not accept a proposal, which ends the term.
@@ -136,8 +133,6 @@ struct Term {
     /// The directory, while it waits for changes.
     directory: Option<oneshot::Sender<ReadinessReport>>,
     observers: Observers,
-    /// When the tasks of other frameworks may be looked up again. `None` during a lookup.
-    next_task_lookup: Option<Mono>,
 }
 
 impl Term {
@@ -259,7 +254,6 @@ impl ServiceLoop {
             waiting_requests,
             observers,
             directory: None,
-            next_task_lookup: Some(now.mono),
         }
     }
 
@@ -323,7 +317,6 @@ impl ServiceLoop {
             term.core.fail_unplaceable(&requests::cluster_agents(&view), self.clock.now(), &mut effects);
         }
         self.perform(term, effects);
-        self.look_up_other_tasks(term);
     }
 
     fn on_event(&self, term: &mut Term, event: LoopEvent, effects: &mut Vec<Effect>) {
@@ -363,14 +356,6 @@ impl ServiceLoop {
                 }
             }
             LoopEvent::Input(input) => *input,
-            LoopEvent::OtherTasks(usage) => {
-                term.next_task_lookup = Some(self.clock.now().mono.after(other_tasks::LOOKUP_INTERVAL));
-                match usage {
-                    Ok(usage) => term.core.set_other_tasks(usage),
-                    Err(error) => tracing::warn!(%error, "cannot list the tasks of other frameworks"),
-                }
-                return;
-            }
             LoopEvent::ReaderLeft => return self.remove_closed_readers(term),
             LoopEvent::ProposalFailed => return,
         };
@@ -488,6 +473,7 @@ impl ServiceLoop {
                 Effect::PingAgent { app_id, agent_id } => self.ping_agent(term, app_id, agent_id),
                 Effect::DrainAgent { agent_id } => self.drain_agent(agent_id),
                 Effect::OrderVolumes { round, order } => self.order_volumes(term, round, *order),
+                Effect::ListOtherTasks { round } => self.list_other_tasks(term, round),
                 Effect::SetAvailability { agent_id, drains } => self.set_availability(agent_id, drains),
                 Effect::InspectFolders { agent_id, paths } => self.inspect_folders(term, agent_id, paths),
                 Effect::CheckVotes { revision } => self.check_votes(term, revision),

@@ -11,8 +11,10 @@ use mesita_api::v1::master;
 use mesita_controllers::OtherTasks;
 use mesita_registry::core::State;
 
-/// The pause between two lookups during a move.
-pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+use crate::core::has_other_frameworks;
+
+/// How long the master may take to list all tasks.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether a request may place a volume on another node.
 pub(super) fn are_needed_for(request: &OperationRequest) -> bool {
@@ -29,13 +31,15 @@ pub(super) fn are_needed_for(request: &OperationRequest) -> bool {
 pub(super) async fn look_up(operator: &dyn OperatorApi, state: &State) -> Result<OtherTasks, ApiError> {
     let own = state.service().framework_id();
     let mut usage = OtherTasks::new();
-    if state.frameworks().all(|(id, _)| Some(id.as_str()) == own) {
+    if !has_other_frameworks(state) {
         return Ok(usage);
     }
     let mut call = master::Call::default();
     call.set_type(master::call::Type::GetTasks);
-    let tasks =
-        operator.call(call, None).await?.and_then(|response| response.get_tasks).unwrap_or_default().tasks;
+    let Ok(response) = tokio::time::timeout(LOOKUP_TIMEOUT, operator.call(call, None)).await else {
+        return Err(ApiError::Unavailable("the master did not list its tasks in time".to_owned()));
+    };
+    let tasks = response?.and_then(|response| response.get_tasks).unwrap_or_default().tasks;
     for task in tasks
         .iter()
         .filter(|task| Some(task.framework_id.value.as_str()) != own && !is_terminal(task.state()))

@@ -54,6 +54,7 @@ impl Services {
             }
             Command::CheckRollback(inputs) => effects.push(Effect::CheckRollback(inputs)),
             Command::OrderVolumes(round, order) => effects.push(Effect::OrderVolumes { round, order }),
+            Command::ListOtherTasks(round) => effects.push(Effect::ListOtherTasks { round }),
             Command::Drain(agent_id) => effects.push(Effect::SetAvailability { agent_id, drains: true }),
             Command::Reactivate(agent_id) => {
                 effects.push(Effect::SetAvailability { agent_id, drains: false })

@@ -189,6 +189,7 @@ impl Model {
                 effect @ (Effect::OrderVolumes { .. }
                 | Effect::SetAvailability { .. }
                 | Effect::CheckVotes { .. }
+                | Effect::ListOtherTasks { .. }
                 | Effect::InspectFolders { .. }
                 | Effect::MeasureLoad { .. }) => {
                     panic!("no operation asks for {effect:?}")

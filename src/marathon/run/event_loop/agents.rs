@@ -39,20 +39,12 @@ impl Term {
 }
 
 impl ServiceLoop {
-    /// Keeps the core informed of other frameworks during a move. The core wakes the loop every second then.
-    pub(super) fn look_up_other_tasks(&self, term: &mut Term) {
-        let is_due = term.next_task_lookup.is_some_and(|at| at <= self.clock.now().mono);
-        if !is_due || !term.core.watches_other_tasks() {
-            return;
-        }
-        term.next_task_lookup = None;
+    pub(super) fn list_other_tasks(&self, term: &Term, round: u64) {
         let operator = Arc::clone(&self.master.operator);
-        let state = Arc::clone(&term.seen);
-        let events = term.events.clone();
-        tokio::spawn(async move {
+        let state = self.registry.view();
+        term.await_input(async move {
             let usage = other_tasks::look_up(operator.as_ref(), &state).await;
-            // The term may be over.
-            let _ = events.send(LoopEvent::OtherTasks(usage));
+            Some(Input::OtherTasksListed { round, usage: usage.map_err(|error| error.to_string()) })
         });
     }
 

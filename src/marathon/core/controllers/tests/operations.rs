@@ -6,7 +6,7 @@ use mesita_api::migration::{MachineSet, MigrationRequest, RebalanceRequest, Rout
 use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, TransferRequest};
 use mesita_api::v1::TaskState::{TaskRunning, TaskUnreachable};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
-use mesita_controllers::{OtherUsage, all_backups, old_copies};
+use mesita_controllers::{OtherTasks, OtherUsage, all_backups, old_copies};
 use mesita_state::Command;
 use serde_json::{Value, json};
 
@@ -411,15 +411,30 @@ fn a_volume_does_not_move_to_a_node_without_docker() {
     assert!(refusal.contains("node-b does not run Docker"), "{refusal}");
 }
 
+impl Nodes {
+    /// Begins a move to `b` in a cluster with another framework, and completes its first copy.
+    fn copy_next_to_another_framework(&mut self) {
+        self.script.core.nodes.has_other_frameworks = true;
+        self.begin(move_to("node-b")).expect("begun");
+        self.obey(5);
+    }
+
+    /// Answers the one open lookup of other frameworks' tasks.
+    fn list_other_tasks(&mut self, usage: Result<OtherTasks, String>) {
+        let open = self.script.effects.extract_if(.., |one| matches!(one, Effect::ListOtherTasks { .. }));
+        let [Effect::ListOtherTasks { round }] = open.collect::<Vec<_>>()[..] else { panic!("one lookup") };
+        self.script.handle(Input::OtherTasksListed { round, usage });
+        self.script.commit();
+    }
+}
+
 #[test]
 fn a_move_fails_before_it_stops_the_service_if_another_framework_has_filled_its_target() {
     let mut nodes = with_database();
     let tasks = nodes.script.tasks();
-    nodes.begin(move_to("node-b")).expect("begun");
-    nodes.answer(&DONE);
-    assert!(nodes.script.core.watches_other_tasks());
+    nodes.copy_next_to_another_framework();
     let usage = OtherUsage { milli_cpus: 1_000_000, milli_mem: 0 };
-    nodes.script.core.set_other_tasks([("agent-b".to_owned(), usage)].into());
+    nodes.list_other_tasks(Ok([("agent-b".to_owned(), usage)].into()));
     nodes.obey(5);
     let ended = nodes.transfer(1);
     assert_eq!(ended["phase"], "failed");
@@ -429,5 +444,19 @@ fn a_move_fails_before_it_stops_the_service_if_another_framework_has_filled_its_
         "{problem}"
     );
     assert_eq!(nodes.script.tasks(), tasks);
-    assert!(!nodes.script.core.watches_other_tasks());
+}
+
+#[test]
+fn a_move_keeps_its_service_running_until_the_tasks_of_other_frameworks_are_known() {
+    let mut nodes = with_database();
+    let tasks = nodes.script.tasks();
+    nodes.copy_next_to_another_framework();
+    nodes.list_other_tasks(Err("timed out".to_owned()));
+    nodes.obey(5);
+    assert_eq!(nodes.transfer(1)["problem"], "cannot list the tasks of other frameworks: timed out");
+    assert_eq!(nodes.script.tasks(), tasks);
+    nodes.list_other_tasks(Ok(OtherTasks::new()));
+    nodes.obey(10);
+    assert_eq!(nodes.transfer(1)["phase"], "done");
+    assert_eq!(nodes.hosts("/db"), "b");
 }
