@@ -87,6 +87,25 @@ fn restore_as_json(folder: &Path, store: &Seaweed) -> (PathBuf, Value) {
     (folder.join("new"), serde_json::from_slice(&output.stdout).expect("JSON"))
 }
 
+/// Runs `volume restore --lost` while the restore of `volume` is waiting for the store.
+fn restore_lost_during_another_restore(
+    node: &Node,
+    store: &Seaweed,
+    volume: &str,
+    folder: &Path,
+) -> (bool, String) {
+    store.signal("STOP");
+    run(node, &format!("volume restore {volume} --yes --detach"));
+    let log = folder.join("lost.log");
+    let mut command = program();
+    command.args(["volume", "restore", "--lost", "--yes", "--addr", &node.master()]);
+    let mut child = command.stderr(fs::File::create(&log).expect("a file")).spawn().expect("it starts");
+    let said = || fs::read_to_string(&log).expect("readable");
+    wait_for("the note", || said().contains("in progress").then_some(()));
+    store.signal("CONT");
+    (child.wait().expect("it exits").success(), said())
+}
+
 #[test]
 fn the_volume_of_a_lost_agent_node_returns_once_a_machine_fits_and_its_archive_is_whole() {
     let Some(store) = Seaweed::start() else { return };
@@ -122,6 +141,8 @@ fn the_volume_of_a_lost_agent_node_returns_once_a_machine_fits_and_its_archive_i
     store.write(&key, &good[..good.len() - 1]);
     let (is_done, said) = lost("--yes");
     assert!(!is_done && said.contains("is corrupt") && said.contains("--from NUMBER"), "{said}");
+    let (is_done, said) = restore_lost_during_another_restore(&first, &store, &volume, folder);
+    assert!(!is_done && said.contains("is corrupt"), "{said}");
     store.write(&key, &good);
     run(&first, "volume restore --lost");
     wait_for("one more start, with the data", || has_started("sesame\nAda sesame\n"));

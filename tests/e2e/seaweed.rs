@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::harness::needs::Need;
 use crate::ports::free_port;
-use crate::support::wait_for;
+use crate::support::{signal_process, wait_for};
 
 /// What the store accepts as `ACCESS_KEY:SECRET_KEY`.
 pub(crate) const LOGIN: &str = "key:secret";
@@ -63,6 +63,11 @@ impl Seaweed {
         wait_for("the store", || succeeds(minreq::get(format!("{}/status", store.endpoint))));
         wait_for("the bucket", || succeeds(minreq::post(format!("{}/buckets/backups/", store.filer))));
         Some(store)
+    }
+
+    /// `STOP` makes all requests wait, and `CONT` ends that.
+    pub(crate) fn signal(&self, signal: &str) {
+        signal_process(self.process.id(), signal);
     }
 
     /// The sizes of the objects whose keys begin with `directory/`.

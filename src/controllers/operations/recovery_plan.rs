@@ -29,11 +29,7 @@ pub(super) fn recovery_plan(view: &dyn VolumesView) -> RecoveryPlan {
     plan.warnings.extend(view.records().unreadable().map(|(_, problem)| problem.to_owned()));
     plan.warnings.extend(lost_folder_warnings(view));
     for transfer in view.records().open_transfers().filter(|transfer| transfer.replaces_data()) {
-        plan.warnings.push(format!(
-            "transfer {} is still replacing the data of {}; run `mesita volume transfers` to see its progress",
-            transfer.number,
-            transfer.names().join(", ")
-        ));
+        plan.warnings.push(format!("{transfer} is in progress as transfer {}", transfer.number));
     }
     let lost: Vec<&String> =
         view.records().volumes.keys().filter(|name| is_volume_lost(view, name)).collect();

@@ -25,6 +25,7 @@ pub(super) async fn restore_lost(
     printer: Printer,
 ) -> Result<Report> {
     let operations = OperationClient::new(target)?;
+    let earlier = if is_dry_run { Vec::new() } else { await_earlier_restores(&operations, printer).await? };
     let mut plan = operations.recovery_plan().await?;
     plan.warnings.iter().for_each(|warning| printer.warning(warning));
     if !plan.problems.is_empty() {
@@ -48,10 +49,38 @@ pub(super) async fn restore_lost(
         report = plan_report(&plan);
         report.lines.push("these volumes have been restored".to_owned());
     }
+    // Their services may have been waiting for the data that the plan has restored.
+    for transfer in earlier.iter().filter(|transfer| !is_restored_again(transfer, &plan)) {
+        transfers::follow(transfer.number, &operations, printer).await?;
+        report.lines.push(format!("{transfer} has finished"));
+    }
     if !is_dry_run {
         check_none_left(&operations.backups().await?.unrecoverable, &plan)?;
     }
     Ok(report)
+}
+
+/// Returns the restores that are in progress, once each has put its data in place or has failed. A volume whose restore
+/// fails is lost again, so the plan must be made afterward.
+async fn await_earlier_restores(operations: &OperationClient, printer: Printer) -> Result<Vec<Transfer>> {
+    let mut earlier = Vec::new();
+    for transfer in operations.transfers().await? {
+        if !transfer.phase.is_open() || !transfer.replaces_data() {
+            continue;
+        }
+        printer.note(&format!("waiting for {transfer}, which is already in progress"));
+        let transfer = await_data(transfer, operations, printer).await?;
+        if let (Phase::Failed, Some(problem)) = (transfer.phase, &transfer.problem) {
+            printer.warning(&format!("{transfer} failed: {problem}"));
+        }
+        earlier.push(transfer);
+    }
+    Ok(earlier)
+}
+
+fn is_restored_again(transfer: &Transfer, plan: &RecoveryPlan) -> bool {
+    let is_planned = |name: &String| plan.restores.iter().any(|planned| planned.volumes.contains(name));
+    transfer.names().iter().all(is_planned)
 }
 
 /// Fails if services still wait for volumes after the restores of a plan.
@@ -170,10 +199,11 @@ async fn bring_data(
     printer: Printer,
 ) -> Result<Transfer> {
     // The earlier restores may have taken hours, and a machine that has returned meanwhile has newer data than its backup.
-    let (names, plan) = (planned.volumes.join(", "), operations.recovery_plan().await?);
+    let plan = operations.recovery_plan().await?;
     if !plan.problems.is_empty() || !plan.restores.iter().any(|one| one.volumes == planned.volumes) {
         return Err(ClientError::new(format!(
-            "skipped {names} because the nodes involved changed after the restore was planned"
+            "skipped {} because the nodes involved changed after the restore was planned",
+            planned.volumes.join(", ")
         )));
     }
     let request = TransferRequest::Restore {
@@ -184,7 +214,17 @@ async fn bring_data(
         only: planned.volumes.len() == 1,
         refuses_other_volume: true,
     };
-    let (mut transfer, mut display) = (operations.begin(&request, false).await?, printer.progress());
+    await_data(operations.begin(&request, false).await?, operations, printer).await
+}
+
+/// Waits until the data of a restore is in place, or the restore has failed.
+async fn await_data(
+    mut transfer: Transfer,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Transfer> {
+    let names = transfer.names().join(", ");
+    let mut display = printer.progress();
     while matches!(transfer.phase, Phase::Copying | Phase::Finishing) {
         transfers::progress_text(&transfer, display.replaces_texts())
             .iter()

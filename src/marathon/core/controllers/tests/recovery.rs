@@ -171,7 +171,7 @@ fn the_plan_names_a_volume_whose_restore_is_in_progress() {
     disks.nodes.begin(restore("data", false)).expect("begun");
     let plan = disks.plan();
     assert_eq!(plan.restores, []);
-    assert!(plan.warnings.concat().contains("transfer 2 is still replacing the data of data"), "{plan:?}");
+    assert!(plan.warnings.concat().contains("is in progress as transfer 2"), "{plan:?}");
 }
 
 #[test]
