@@ -37,9 +37,9 @@ pub use releases::{
     AdoptedImage, TagDecision, adopt, decide_tag, deployed_services, kept_image_warning, platform_of,
 };
 pub use releases::{
-    InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, container_name,
-    described, kept_images, one_off_app, plan_release, project_names, project_status, restored_services,
-    room_wait, stopping_tasks,
+    InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, auth_route_problems,
+    container_name, described, kept_images, one_off_app, plan_release, project_names, project_status,
+    restored_services, room_wait, stopping_tasks,
 };
 pub use replicas::{
     has_outdated_task, is_scaled_away, is_up, replica_volumes, replica_wait, replicas_of, spread_refusal,

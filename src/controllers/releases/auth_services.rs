@@ -14,6 +14,7 @@ use mesita_definitions::{AppSpec, Apps, auth_routes};
 use super::containers::{described, name_of, service_id};
 use super::planning::ReleaseDraft;
 use super::routes::routes_of;
+use crate::AppsView;
 
 fn all_routes(apps: &Apps) -> Vec<RequestedRoutes> {
     apps.iter().map(|(_, app)| RequestedRoutes::of(app)).collect()
@@ -30,6 +31,15 @@ pub(super) fn authenticates(auth: &AppSpec, app: &AppSpec) -> bool {
 pub(super) fn has_forward_auth(app: &AppSpec) -> bool {
     let own = RequestedRoutes::of(app);
     own.routes().any(|(_, route)| own.rules_of(route).is_some_and(|one| one.rules.forward_auth.is_some()))
+}
+
+/// Explains why an app's protected routes respond with 503 now, for example because their auth service was removed.
+#[must_use]
+pub fn auth_route_problems(view: &dyn AppsView, id: &str) -> Vec<String> {
+    let Some(app) = view.app(id).filter(|app| has_forward_auth(app)) else { return Vec::new() };
+    let all: Vec<RequestedRoutes> = view.apps().map(RequestedRoutes::of).collect();
+    let problems = auth_routes::problems(&RequestedRoutes::of(app), &all);
+    problems.iter().map(|problem| format!("its protected routes respond with 503: {problem}")).collect()
 }
 
 pub(super) fn outage_warning(app: &str, auth: &str) -> String {

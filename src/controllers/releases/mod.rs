@@ -46,6 +46,7 @@ mod status;
 mod tags;
 mod verdict;
 
+pub use auth_services::auth_route_problems;
 pub use containers::{container_name, described};
 pub use grace::stopping_tasks;
 pub use inputs::{InputsVerdict, RestoredService, kept_images, restored_services};

@@ -62,6 +62,11 @@ impl<'a> RequestView<'a> {
         mesita_controllers::stopping_tasks(self.0, app_id)
     }
 
+    /// Why the protected routes of an app cannot reach their auth service.
+    pub fn auth_route_problems(&self, app_id: &str) -> Vec<String> {
+        mesita_controllers::auth_route_problems(self.0, app_id)
+    }
+
     /// The copies of a volume beside the current one.
     pub fn old_copies(&self, volume: &str) -> Vec<KnownCopy> {
         mesita_controllers::old_copies(self.0, volume)

@@ -97,6 +97,7 @@ fn explain_one(id: &str, context: RequestContext<'_>) -> Result<Document, Marath
     let mut explanation = explanation(id, context, &cluster_agents(context.registry));
     // Clients show the last reason as the one to wait for.
     explanation.reasons.splice(0..0, context.core.platform_note(id));
+    explanation.reasons.splice(0..0, context.core.view().auth_route_problems(id));
     let stopping_tasks = context.core.view().stopping_tasks(id);
     Ok(Document::Explanation(Box::new(DetailedExplanation { explanation, stopping_tasks })))
 }

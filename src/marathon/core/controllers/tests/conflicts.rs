@@ -441,6 +441,9 @@ fn a_release_warns_if_it_takes_the_auth_route_of_another_project() {
         );
         script.start_all();
         script.run_for(seconds(1));
+        let problems = script.core.view().auth_route_problems("/blog/web").concat();
+        let is_cut_off = things.contains(&"host login.test");
+        assert_eq!(problems.contains("https://auth.test/ is not a route"), is_cut_off, "{problems}");
     }
 }
 
