@@ -1,21 +1,24 @@
-//! Restores backups written by commit 2a9cc7a4 (`testdata/formats/12-*`). Their files are owned by other users, so the
-//! tests need root.
+//! Restores the backups in `testdata/formats/12-*` and `14-*`. Their files are owned by other users, so the tests need
+//! root.
 
 use std::fs;
+use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesita_base::id::NodeId;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::alerts::Webhook;
 use crate::compose_folder::ComposeFolder;
 use crate::engine::{engine, remove_volumes_named};
 use crate::formats::unpacked;
 use crate::harness::needs::is_root;
-use crate::ingress::set_secret;
+use crate::ingress::{http, set_secret};
 use crate::nodes::{Node, cli, command, give_identity};
+use crate::ports::free_address;
 use crate::seaweed::{LOGIN, Seaweed};
 use crate::support::{file, output_of, own_run_id, program, wait_for};
 
@@ -25,7 +28,12 @@ const CLUSTER_ID: &str = "a7342055-9186-48ff-9ac0-47cc6ea72321";
 
 /// Starts the node `one`. Its state names `alerts.example` and `s3.example`, so a server of the test answers as its proxy.
 fn start_behind_proxy(data: &Path, proxy: &str) -> Node {
+    start_with_ingress(data, proxy, "off")
+}
+
+fn start_with_ingress(data: &Path, proxy: &str, http_address: &str) -> Node {
     let mut command = command(data, &["--name", "one"]);
+    command.env("MESITA_INGRESS_HTTP_ADDR", http_address).env("MESITA_INGRESS_HTTPS_ADDR", "off");
     command.envs(["http_proxy", "HTTP_PROXY"].map(|name| (name, proxy)));
     command.envs(["no_proxy", "NO_PROXY"].map(|name| (name, "127.0.0.0/8")));
     Node::of(data, command.env("MESITA_RUN_ID", own_run_id()))
@@ -104,19 +112,25 @@ fn upload(store: &Seaweed, root: &Path, prefix: &str) {
     }
 }
 
-#[test]
-fn a_bucket_of_the_twelfth_version_brings_back_its_cluster_and_volume() {
-    let Some(store) = is_root().then(Seaweed::start).flatten() else { return };
-    let folder = unpacked("12-bucket");
-    upload(&store, folder.path(), "shop");
-
-    let data = folder.path().join("node");
+/// Uploads the bucket of a format version, and restores its cluster into the subdirectory `node`.
+fn restore_bucket(version: u32, store: &Seaweed) -> TempDir {
+    let folder = unpacked(&format!("{version}-bucket"));
+    upload(store, folder.path(), "shop");
     let mut restore = program();
     restore.args(["cluster", "restore", "s3://backups/shop", "--yes", "--s3-endpoint", &store.endpoint]);
-    restore.arg("--key-file").arg(file(RECOVERY_KEY)).arg("--data-dir").arg(&data);
+    restore.arg("--key-file").arg(file(&format!("testdata/formats/{version}-recovery.key")));
+    restore.arg("--data-dir").arg(folder.path().join("node"));
     restore.envs(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].into_iter().zip(LOGIN.split(':')));
     let output = output_of(restore.env_remove("AWS_SESSION_TOKEN"));
     assert!(output.status.success(), "{output:?}");
+    folder
+}
+
+#[test]
+fn a_bucket_of_the_twelfth_version_brings_back_its_cluster_and_volume() {
+    let Some(store) = is_root().then(Seaweed::start).flatten() else { return };
+    let folder = restore_bucket(12, &store);
+    let data = folder.path().join("node");
     let archives = fs::read_dir(data.join("archives")).expect("a directory");
     assert_eq!(archives.count(), 2, "the image and the file of the project `notes`");
 
@@ -129,6 +143,60 @@ fn a_bucket_of_the_twelfth_version_brings_back_its_cluster_and_volume() {
     assert_eq!(list(&node, "releases -p notes", "releases").len(), 1);
     assert_eq!(list(&node, "alert ls", "receivers")[0]["name"], "chat");
     assert_eq!(list(&node, "volume backups", "schedules")[0]["declaredBy"], "/uploads");
+}
+
+fn volume_of(node: &Node, app: &str) -> String {
+    let names = run(node, "volume ls --quiet");
+    names.lines().find(|name| name.starts_with(app)).expect("a volume").to_owned()
+}
+
+#[test]
+fn a_directory_of_the_fourteenth_version_has_its_rules_history_and_restic_repository() {
+    let Some(store) = is_root().then(Seaweed::start).flatten() else { return };
+    let folder = unpacked("14-restic");
+    give_identity(folder.path(), NodeId::parse("5a779dc0e3671a12").expect("an ID"), Duration::ZERO);
+    let ingress = free_address(6);
+    let node = start_with_ingress(folder.path(), &store.endpoint, &ingress.to_string());
+    wait_for_rows(&node, "/db", "first second third");
+
+    let history = run(&node, "events --since 2027-01-01T00:00:00Z --until 2027-01-10T05:44:00Z");
+    assert!(history.contains("PUT /secrets/v1/secret/default/users"), "{history}");
+    wait_for("the protected route", || {
+        TcpStream::connect(ingress).ok()?;
+        (http(ingress, "admin.example", "/").0 == 401).then_some(())
+    });
+
+    // The node makes up for a scheduled backup that it has missed since the directory was written.
+    wait_for("the end of all transfers of the volume", || {
+        let mut transfers = list(&node, "volume transfers", "transfers");
+        transfers.retain(|transfer| transfer["services"] == json!(["/db"]));
+        transfers.iter().all(|transfer| transfer["ended"].is_string()).then_some(())
+    });
+    let volume = volume_of(&node, "db");
+    // The new snapshot reuses the data of the stored ones.
+    run(&node, &format!("volume backup {volume}"));
+    let mut backups = list(&node, "volume backups", "backups");
+    backups.retain(|backup| backup["volumes"] == json!([volume]));
+    let newest = backups.last().and_then(|backup| backup["number"].as_u64()).expect("a number");
+    for (backup, rows) in [(1, "first"), (2, "first second"), (newest, "first second third")] {
+        run(&node, &format!("volume restore {volume} --from {backup} --yes"));
+        wait_for_rows(&node, "/db", rows);
+        assert_eq!(cli(&node, &["exec", "/db", "sh", "-c", "tail -n1 data/unchanged"]).1, "1000");
+    }
+}
+
+#[test]
+fn a_bucket_of_the_fourteenth_version_brings_back_its_cluster_and_restic_snapshots() {
+    let Some(store) = is_root().then(Seaweed::start).flatten() else { return };
+    let folder = restore_bucket(14, &store);
+    let node = start_behind_proxy(&folder.path().join("node"), &store.endpoint);
+    wait_for("the plan", || cli(&node, &["volume", "restore", "--lost", "--dry-run"]).0.then_some(()));
+    // The backups of `/db` were on the lost node.
+    let (has_succeeded, said) = cli(&node, &["volume", "restore", "--lost", "--yes"]);
+    assert!(!has_succeeded && said.contains("no restic repository at node:one"), "{said}");
+    wait_for_rows(&node, "/uploads", "first second");
+    run(&node, &format!("volume restore {} --from 3 --yes", volume_of(&node, "uploads")));
+    wait_for_rows(&node, "/uploads", "first");
 }
 
 /// A new cluster with the recovery key, and a service with one volume.

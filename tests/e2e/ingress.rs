@@ -23,7 +23,7 @@ fn get_text(host: &str, path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")
 }
 
-fn http(address: SocketAddr, host: &str, path: &str) -> (u16, String) {
+pub(crate) fn http(address: SocketAddr, host: &str, path: &str) -> (u16, String) {
     let (status, body) = raw(&address.to_string(), get_text(host, path).as_bytes());
     remember(&format!("{address} {host}{path}"), &body);
     (status, String::from_utf8_lossy(&body).into_owned())
