@@ -38,8 +38,8 @@ pub use releases::{
 };
 pub use releases::{
     InputsVerdict, OpenRelease, PlannedRelease, Releases, RestoredService, app_failure, auth_route_problems,
-    container_name, described, kept_images, one_off_app, plan_release, project_names, project_status,
-    restored_services, room_wait, stopping_tasks,
+    container_name, described, has_room_for_instance, kept_images, one_off_app, plan_release, project_names,
+    project_status, restored_services, room_wait, stopping_tasks,
 };
 pub use replicas::{
     has_outdated_task, is_scaled_away, is_up, replica_volumes, replica_wait, replicas_of, spread_refusal,

@@ -125,8 +125,8 @@ pub trait ReleasesView: ClusterView {
     fn on_nodes(&self, stored: &Arc<AppSpec>) -> Arc<AppSpec>;
     /// What the cluster adds to two definitions of an app when it replaces instances. `apps` has all new definitions.
     fn surroundings(&self, old: &AppSpec, new: &AppSpec, apps: &Apps) -> Surroundings;
-    /// Whether the services of an app's role leave no quota for another instance of it.
-    fn lacks_quota(&self, app: &AppSpec) -> bool;
+    /// Whether the running services leave too little quota for one more instance of each of these definitions.
+    fn lacks_quota(&self, additional: &[&AppSpec]) -> bool;
 }
 
 /// Adds where instances can be placed.

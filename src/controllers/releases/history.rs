@@ -10,6 +10,7 @@ use mesita_api::kept_container::{KEPT_CONTAINER, compose_labels};
 use mesita_api::marathon::App;
 use mesita_api::projects::{Goal, ServiceAction, ServiceChange, Verdict};
 use mesita_definitions::AppSpec;
+use mesita_definitions::routes::REMOVED_BY_RELEASE;
 use mesita_messages::release_image::{RELEASE_IMAGE, ReleaseImage};
 use mesita_state::{Operation, ReleaseRecord, shown_release};
 use serde_json::{Value, json};
@@ -40,6 +41,7 @@ impl ReleaseDraft<'_> {
             let mut found = Vec::new();
             if let (Some(before), Some(after)) = (before, after) {
                 found = differences(before, after);
+                found.retain(|name| name.strip_prefix("labels.") != Some(REMOVED_BY_RELEASE));
                 // A job has no instances, so its action does not show that it stops or starts.
                 if is_paused_job(before) != is_paused_job(after) {
                     let change = if is_paused_job(after) { "schedule paused" } else { "schedule resumed" };

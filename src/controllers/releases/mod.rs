@@ -52,7 +52,7 @@ pub use grace::stopping_tasks;
 pub use inputs::{InputsVerdict, RestoredService, kept_images, restored_services};
 pub use planning::{PlannedRelease, plan_release};
 pub use progress::{OpenRelease, Releases};
-pub use replacements::room_wait;
+pub use replacements::{has_room_for_instance, room_wait};
 pub use status::{one_off_app, project_names, project_status};
 pub use tags::{
     AdoptedImage, TagDecision, adopt, decide_tag, deployed_services, kept_image_warning, platform_of,

@@ -101,24 +101,30 @@ impl ReleaseDraft<'_> {
                 return Some(format!("{} and {} both use {thing}", name_of(old), name_of(new)));
             }
         }
-        if self.has_room_for(services) { None } else { Some("no node has room for both".to_owned()) }
+        let mut missing: Vec<&AppSpec> = Vec::new();
+        for app in services {
+            let count = app.instances().saturating_sub(self.view.live_instances(app.id()).count());
+            missing.extend(std::iter::repeat_n(app.as_ref(), count));
+        }
+        if self.view.lacks_quota(&missing) {
+            return Some("the quota is too low for both".to_owned());
+        }
+        if self.has_room_for(&missing) { None } else { Some("no node has room for both".to_owned()) }
     }
 
-    /// Whether the services get their missing instances while all present ones run.
-    fn has_room_for(&self, services: &[Arc<AppSpec>]) -> bool {
+    /// Whether one more instance of each of these definitions fits while all present ones run.
+    fn has_room_for(&self, missing: &[&AppSpec]) -> bool {
         let mut loads = machine_loads(self.view);
         loads.retain(|id, _| self.view.nodes().get(id).is_some_and(crate::KnownAgent::takes_tasks));
         // Without a machine, the end of the old service would not help.
         if loads.is_empty() {
             return true;
         }
-        for app in services {
-            for _ in self.view.live_instances(app.id()).count()..app.instances() {
-                let Some(load) = loads.values_mut().find(|load| load.with(app, 1).lacks().is_none()) else {
-                    return false;
-                };
-                *load = load.with(app, 1);
-            }
+        for app in missing {
+            let Some(load) = loads.values_mut().find(|load| load.with(app, 1).lacks().is_none()) else {
+                return false;
+            };
+            *load = load.with(app, 1);
         }
         true
     }

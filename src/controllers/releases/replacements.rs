@@ -5,8 +5,8 @@ use mesita_messages::release_plan::{Order, Replacement};
 
 use super::containers::name_of;
 use super::planning::ReleaseDraft;
-use crate::KnownAgent;
 use crate::operations::{Loads, machine_loads};
+use crate::{ClusterView, KnownAgent};
 
 /// Says that the update of an app is waiting for room, and how to proceed.
 #[must_use]
@@ -35,8 +35,9 @@ impl ReleaseDraft<'_> {
             let Some(plan) = self.replacement_of(&new) else { continue };
             let name = name_of(&new);
             if plan.order == Order::StartFirst {
-                let lacks_quota = self.view.lacks_quota(&new);
-                if lacks_quota || !self.has_room(loads.get_or_insert_with(|| machine_loads(self.view)), &new)
+                let lacks_quota = self.view.lacks_quota(&[&new]);
+                if lacks_quota
+                    || !has_room(self.view, loads.get_or_insert_with(|| machine_loads(self.view)), &new)
                 {
                     self.warnings.push(match plan.waits_for_room {
                         true => format!("{name}: {}", room_wait(&new, &plan, lacks_quota)),
@@ -80,12 +81,16 @@ impl ReleaseDraft<'_> {
         };
         Some(plan)
     }
+}
 
-    /// Whether a node may have room for another instance. The tasks of other frameworks are not known here.
-    fn has_room(&self, loads: &Loads, app: &AppSpec) -> bool {
-        let usable =
-            loads.iter().filter(|(id, _)| self.view.nodes().get(id).is_some_and(KnownAgent::takes_tasks));
-        let mut usable = usable.peekable();
-        usable.peek().is_none() || usable.any(|(_, load)| load.with(app, 1).lacks().is_none())
-    }
+/// Whether a node may have room for another instance. The tasks of other frameworks are not known here.
+#[must_use]
+pub fn has_room_for_instance(view: &dyn ClusterView, app: &AppSpec) -> bool {
+    has_room(view, &machine_loads(view), app)
+}
+
+fn has_room(view: &dyn ClusterView, loads: &Loads, app: &AppSpec) -> bool {
+    let usable = loads.iter().filter(|(id, _)| view.nodes().get(id).is_some_and(KnownAgent::takes_tasks));
+    let mut usable = usable.peekable();
+    usable.peek().is_none() || usable.any(|(_, load)| load.with(app, 1).lacks().is_none())
 }

@@ -169,7 +169,7 @@ impl ReleasesView for Cluster {
     fn surroundings(&self, _: &AppSpec, new: &AppSpec, _: &Apps) -> Surroundings {
         Surroundings::unknown(new)
     }
-    fn lacks_quota(&self, _: &AppSpec) -> bool {
+    fn lacks_quota(&self, _: &[&AppSpec]) -> bool {
         false
     }
 }

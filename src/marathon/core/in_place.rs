@@ -18,7 +18,7 @@ use mesita_api::v1;
 use mesita_base::planted::{self, Bug};
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now};
-use mesita_controllers::KnownAgent;
+use mesita_controllers::{KnownAgent, has_room_for_instance};
 use mesita_definitions::{
     AppSpec, ids, needed_from_all, replacement, shared_data, uses_host_paths, writes_to_host,
 };
@@ -35,7 +35,7 @@ use super::unreachable::is_bound_by_volumes;
 
 /// How long an upgrade waits for an offer with room beside the old instances before it ends one of them. Another
 /// machine may still offer room, and then the app is never interrupted.
-const ROOM_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const ROOM_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an instance that writes to its machine waits for room there before it starts on another one.
 const DATA_MACHINE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much longer it waits while that machine has a condition. This covers an upgrade of its engine.
@@ -96,6 +96,8 @@ impl DataLocation {
 pub(super) struct OldInstances {
     /// Instances that may end to make room, with their resources.
     replaceable: Vec<(Arc<Instance>, Resources)>,
+    /// Like `replaceable`, but on nodes that they must leave. Their end frees only quota.
+    leaving: Vec<(Arc<Instance>, Resources)>,
     /// Instances that still use the data of a new instance, by host.
     data_users: BTreeMap<String, Vec<DataUser>>,
     /// Tasks that the framework had given up, but that came back with their agents. The framework is killing them.
@@ -238,11 +240,12 @@ impl Services {
         for (instance, status) in self.old_instances(id, target.new_instances_config_ns) {
             let Some(old) = &status.app else { continue };
             let may_stop = note(&mut found, instance, old);
-            if may_stop && !status.killing && status.unreachable.is_none() && !status.is_leaving() {
+            if may_stop && !status.killing && status.unreachable.is_none() {
                 let is_managed = |port: &u32| self.offered_ports.has(&instance.agent_id, *port);
                 let ports = old.used_ports(&instance.ports).map(|port| port.number);
                 let held = old.resources_with(ports.filter(is_managed));
-                found.replaceable.push((Arc::clone(instance), held));
+                let list = if status.is_leaving() { &mut found.leaving } else { &mut found.replaceable };
+                list.push((Arc::clone(instance), held));
             }
         }
         found
@@ -296,9 +299,24 @@ impl Services {
         for offer in &offers {
             old.find_blocking(&target.app, offer, &Resources::new(), &others, ports, &mut self.rng);
         }
+        if old.blocking.is_empty() {
+            old.blocking.extend(self.leaving_quota_holder(&target.app, &old));
+        }
         // The search has taken its time already.
         self.note_blocking_instances(&target, OldInstances { has_conflict: true, ..old }, now.mono);
         None
+    }
+
+    /// The ID of a leaving instance whose replacement has room on another node, and is waiting only for its quota.
+    fn leaving_quota_holder(&self, app: &AppSpec, old: &OldInstances) -> Option<String> {
+        let (instance, _) = old.leaving.iter().find(|(_, freed)| app.resources.without(freed).is_empty())?;
+        // No room is held on the node that it leaves, so a replacement that has not started must block the next stop.
+        let running = self.instances_of(app.id()).filter(|(_, status)| !status.is_over()).count();
+        let is_waiting_for_quota = running >= app.instances()
+            && self.lacks_quota(&[app])
+            && self.has_ready_node_for(app)
+            && has_room_for_instance(self, app);
+        is_waiting_for_quota.then(|| instance.instance_id.clone())
     }
 
     /// Schedules the stop of an old instance whose port another service of its release is waiting for.

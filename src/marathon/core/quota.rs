@@ -78,9 +78,12 @@ impl Services {
         })
     }
 
-    /// Whether the services of an app's role leave no quota for another instance of it.
-    pub(super) fn lacks_quota(&self, app: &AppSpec) -> bool {
-        self.exceeded_limit(app, running(self.all_statuses())).is_some()
+    /// Whether the running services leave too little quota for one more instance of each of these definitions.
+    pub(super) fn lacks_quota(&self, additional: &[&AppSpec]) -> bool {
+        additional.iter().enumerate().any(|(position, app)| {
+            let earlier = additional[..position].iter().copied();
+            self.exceeded_limit(app, running(self.all_statuses()).chain(earlier)).is_some()
+        })
     }
 
     /// Why quota keeps the missing instances of an app from starting now.

@@ -58,7 +58,7 @@ impl Services {
         // A node that is completely full makes no offer at all.
         let lacks_room = rejects.is_empty() || rejects.values().any(|reject| reject.reason.is_shortage());
         let is_waiting = self.demand.needs(id) && !self.is_replacing(&target);
-        let lacks_quota = self.lacks_quota(&target.app);
+        let lacks_quota = self.lacks_quota(&[&target.app]);
         (is_waiting && (lacks_room || lacks_quota)).then(|| room_wait(&target.app, &plan, lacks_quota))
     }
 }

@@ -22,14 +22,16 @@ use mesita_definitions::{AppSpec, Behavior, shared_data};
 use mesita_state::Instance;
 
 use super::definitions::Version;
+use super::in_place::ROOM_SEARCH_TIMEOUT;
 use super::instance_status::InstanceStatus;
 use super::state::Services;
 
 /// How long the served version waits for a place before the current one may launch. This exceeds the head start of a
 /// dependency. Without a limit, a served version that no agent can run would block the release that corrects this.
 const SERVED_TURN: Duration = Duration::from_secs(20);
-/// How long the current version may then launch before the served one tries again.
-const CURRENT_TURN: Duration = Duration::from_secs(10);
+/// How long the current version may then launch before the served one tries again. On a full cluster, it must have time
+/// to search for room and to stop an old instance.
+const CURRENT_TURN: Duration = ROOM_SEARCH_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// Delay of a launch after the second failure in a row. The first failure delays nothing.
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// Longest delay of a launch. The delays begin anew after a task has lasted for so long.

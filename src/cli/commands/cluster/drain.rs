@@ -161,7 +161,7 @@ async fn announce(
         }
         let Some(service) = services.find(id).await?.filter(|service| !is_down(service)) else { continue };
         // A compose service moves in the version that has served.
-        if app.kept.is_none() && service.has_outdated_instances() {
+        if !app.is_service() && service.has_outdated_instances() {
             printer.warning(&format!(
                 "{id} has an unfinished update, and only its new version will start on other nodes; if \
                  that version fails, run `mesita cluster reactivate {node}` before the deadline to keep the \

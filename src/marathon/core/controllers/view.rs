@@ -177,8 +177,8 @@ impl ReleasesView for Services {
         self.surroundings(old, new, apps)
     }
 
-    fn lacks_quota(&self, app: &AppSpec) -> bool {
-        self.lacks_quota(app)
+    fn lacks_quota(&self, additional: &[&AppSpec]) -> bool {
+        self.lacks_quota(additional)
     }
 }
 

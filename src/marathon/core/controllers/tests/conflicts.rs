@@ -69,12 +69,12 @@ pub(super) fn only(services: &[ServiceDefinition]) -> Apply {
     Apply { remove_all_but: services.iter().map(name).collect(), ..request(services) }
 }
 
-fn deploy_only(services: &[ServiceDefinition]) -> ProjectChange {
+pub(super) fn deploy_only(services: &[ServiceDefinition]) -> ProjectChange {
     ProjectChange::Apply(only(services))
 }
 
 /// A cluster with these machines, in which the services were deployed through `/v2`, one after another.
-fn cluster(hosts: &[&str], services: &[ServiceDefinition]) -> Script {
+pub(super) fn cluster(hosts: &[&str], services: &[ServiceDefinition]) -> Script {
     let mut script = Script::new();
     let agents = hosts.iter().map(|host| {
         let id = format!("agent-{host}");

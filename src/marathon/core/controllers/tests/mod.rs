@@ -14,6 +14,7 @@ mod inputs;
 mod jobs;
 mod operations;
 mod probation;
+mod quota;
 mod recovery;
 mod releases;
 mod replica_releases;
