@@ -282,8 +282,8 @@ impl Services {
             Some(reject) => Err(reject.into()),
             None => matcher::matches(&app, offer, &usable, others, ports, &mut self.rng),
         };
-        let others_in_quota = placed.iter().map(Arc::as_ref).chain(vacancies.places_of_others(&app));
-        let found = found.and_then(|found| self.within_quota(&app, &usable, found, others_in_quota));
+        let found =
+            found.and_then(|found| self.within_quota(&app, agent_id, &usable, found, placed, vacancies));
         let mismatch = match found.and_then(|found| with_disks(&app, left, found)) {
             Ok(found) => {
                 for used in found.disks.iter().chain([&found.resources]) {

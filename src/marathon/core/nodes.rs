@@ -107,6 +107,10 @@ impl Services {
     /// Tells the framework how the agents in the registry differ from those in the state that it has seen last, and
     /// how operators share and maintain them.
     pub fn refresh_agents(&mut self, seen: &State, view: &State) {
+        if !Arc::ptr_eq(&self.sharing, view.sharing()) && self.sharing.quotas != view.sharing().quotas {
+            // Apps may have declined offers because of the earlier limits.
+            self.demand.on_relaxed_requirements();
+        }
         self.sharing = Arc::clone(view.sharing());
         self.windows.set_schedule(view.maintenance());
         self.nodes.has_other_frameworks = has_other_frameworks(view);

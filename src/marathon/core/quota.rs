@@ -13,6 +13,7 @@ use super::instance_status::InstanceStatus;
 use super::matcher::{Match, Mismatch, RejectReason};
 use super::placement_failure::PlacementFailure;
 use super::state::Services;
+use super::vacancies::Vacancies;
 
 /// The definitions of the instances that have not ended.
 fn running<'a>(statuses: impl Iterator<Item = &'a InstanceStatus>) -> impl Iterator<Item = &'a AppSpec> {
@@ -21,28 +22,32 @@ fn running<'a>(statuses: impl Iterator<Item = &'a InstanceStatus>) -> impl Itera
 
 impl Services {
     /// Counts the default reservation of a new instance against the quota of its role. The task takes that reservation if
-    /// `offered` has room, so that the master counts it too. `pending` has a definition for each instance that was
-    /// placed on the current offers, and for each place that is held for another app.
+    /// `offered` has room, so that the master counts it too. `placed` has a definition for each instance that was placed on
+    /// the current offers. An instance in a place that is held for it starts even if the limit was lowered meanwhile.
     ///
     /// # Errors
     /// The quota has no room for the instance.
-    pub(super) fn within_quota<'a>(
+    pub(super) fn within_quota(
         &self,
         app: &AppSpec,
+        agent_id: &str,
         offered: &Resources,
         mut found: Match,
-        pending: impl Iterator<Item = &'a AppSpec>,
+        placed: &[Arc<AppSpec>],
+        vacancies: &Vacancies,
     ) -> Result<Match, Mismatch> {
         if app.kept.is_none() || self.quota_limits(app).is_none() {
             return Ok(found);
         }
         let unrecorded = self.apps.keys().flat_map(|id| self.unrecorded(id));
         let unrecorded: Vec<Arc<AppSpec>> = unrecorded.filter_map(|one| self.launched_from(one)).collect();
-        let mut starting: Vec<&AppSpec> = unrecorded.iter().map(Arc::as_ref).collect();
-        pending.for_each(|app| starting.push(app));
+        let starting =
+            unrecorded.iter().chain(placed).map(Arc::as_ref).chain(vacancies.places_of_others(app));
         // As in the master, an unreachable instance leaves its share to its replacement.
         let reachable = self.all_statuses().filter(|status| status.unreachable.is_none());
-        if let Some(failure) = self.exceeded_limit(app, running(reachable).chain(starting)) {
+        if let Some(failure) = self.exceeded_limit(app, running(reachable).chain(starting))
+            && !vacancies.has_place_for(app, Some(agent_id))
+        {
             return Err(RejectReason::UnfulfilledConstraint.because(failure.to_string()).into());
         }
         if let Some(default) = offered.without(&found.resources).pick(&app.default_reservation) {
@@ -116,6 +121,8 @@ impl Services {
                 && !other.definition.labels.contains_key(ONE_OFF)
         };
         let apps = self.apps.keys().filter_map(|id| self.app(id)).filter(competes);
-        self.exceeded_limit(&app, running(apps.flat_map(|other| self.lasting_instances(other.id()))))
+        let failure =
+            self.exceeded_limit(&app, running(apps.flat_map(|other| self.lasting_instances(other.id()))))?;
+        if self.vacancies().has_place_for(&app, None) { None } else { Some(failure) }
     }
 }

@@ -83,6 +83,13 @@ impl Vacancies {
         app.usable_resources(&left)
     }
 
+    /// Whether a vacant place on this agent, or on any, has room for an instance of its app. That place has its own quota.
+    pub(super) fn has_place_for(&self, app: &AppSpec, agent_id: Option<&str>) -> bool {
+        let agents = self.0.iter().filter(|(id, _)| agent_id.is_none_or(|wanted| wanted == *id));
+        let mut vacancies = agents.flat_map(|(_, vacancies)| vacancies);
+        vacancies.any(|one| one.app.id() == app.id() && one.places > 0 && one.takes_instance())
+    }
+
     /// An app other than this one for which room is held on an agent.
     pub(super) fn other_holder<'a>(&'a self, app: &'a AppSpec, agent_id: &str) -> Option<&'a str> {
         self.of_others(app, agent_id).find(|one| !one.unused.amounts.is_empty()).map(|one| one.app.id())

@@ -1,16 +1,16 @@
 //! Tests of releases in a project that has used up its quota. The master makes no offers to such a project.
 
-use std::sync::Arc;
-
 use mesita_api::projects::{ServiceDefinition, Verdict};
 use mesita_api::quota::Quota;
 use mesita_api::v1::TaskState;
+use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
+use mesita_registry::core::{Change, Command, Sharing, SharingChange, State};
 use serde_json::json;
 
 use super::conflicts::{cluster, deploy, deploy_only, with};
-use crate::core::AgentAvailability;
 use crate::core::script_tests::{Script, seconds};
+use crate::core::{AgentAvailability, Effect};
 
 const WEB: &str = "/shop/web";
 
@@ -29,9 +29,18 @@ fn with_limit(hosts: &[&str], mem: i64) -> Script {
     start_on(&mut script, &["a", "b"]);
     script.run_for(seconds(2));
     assert_eq!(hosts_of(&script), "ab");
-    let quota = Quota { limits: [("mem".to_owned(), mem * 1_000)].into(), ..Quota::default() };
-    Arc::make_mut(&mut script.core.sharing).quotas.insert(Role::new("shop"), quota);
+    set_limit(&mut script, mem);
     script
+}
+
+fn set_limit(script: &mut Script, mem: i64) {
+    let quota = Quota { limits: [("mem".to_owned(), mem * 1_000)].into(), ..Quota::default() };
+    let set = Sharing { quotas: [(Role::new("shop"), quota)].into(), ..Sharing::default() };
+    let change = Change::Sharing(SharingChange { set, ..SharingChange::default() });
+    let mut registry = State::default();
+    registry.apply(Command { time: script.now.wall, change });
+    script.core.refresh_agents(&State::default(), &registry);
+    script.settle();
 }
 
 fn start_on(script: &mut Script, hosts: &[&str]) {
@@ -116,4 +125,39 @@ fn a_rename_stops_the_old_service_first_unless_the_quota_has_room_for_all_new_in
         script.commit();
         assert_eq!(script.take_kills().len(), if stops_first { 2 } else { 0 }, "{mem}");
     }
+}
+
+#[test]
+fn an_update_replaces_its_instances_even_if_the_limit_is_below_their_usage() {
+    let mut script = with_limit(&["a", "b"], 400);
+    let old = script.tasks_of(WEB);
+    script.release(&deploy(&[two_of("web", &["cmd v2"])]));
+    for _ in 0..60 {
+        script.run_for(seconds(1));
+        script.commit();
+        script.take_kills().iter().for_each(|task| script.update(task, TaskState::TaskKilled));
+        script.commit();
+        // The master offers held room regardless of quota.
+        if script.tasks_of(WEB).len() < 2 {
+            assert!(script.core.quota_failure(WEB).is_none());
+            start_on(&mut script, &["a", "b"]);
+        }
+        assert_eq!(hosts_of(&script), "ab");
+    }
+    assert!(script.tasks_of(WEB).iter().all(|task| !old.contains(task)));
+}
+
+#[test]
+fn a_higher_limit_brings_back_the_offers_that_a_service_has_declined() {
+    let mut script = with_limit(&["a", "b", "c"], 800);
+    script.release(&deploy(&[two_of("web", &[]), with("cache", &["mem 100"])]));
+    start_on(&mut script, &["c"]);
+    script.run_for(seconds(30));
+    assert_eq!(hosts_of(&script), "ab");
+    script.effects.clear();
+    set_limit(&mut script, 900);
+    script.run_for(seconds(6));
+    let is_revive =
+        |effect: &Effect| matches!(effect, Effect::Call(one) if one.r#type() == call::Type::Revive);
+    assert!(script.effects.iter().any(is_revive), "{:?}", script.effects);
 }
