@@ -121,10 +121,15 @@ impl Services {
             .filter(|transfer| transfer.services.iter().any(|one| one == id))
             .collect();
         let moves = || transfers.iter().filter(|transfer| moves_services(transfer));
-        // Instances with persistent volumes have reservations, which nobody else can take.
-        let app =
-            self.app(id).filter(|app| app.instances() > 0 && !app.has_persistent_volumes() && !self.ends_all);
-        let Some(app) = app else { return BTreeMap::new() };
+        let Some(app) = self.app(id).filter(|app| app.instances() > 0 && !self.ends_all) else {
+            return BTreeMap::new();
+        };
+        let is_target = |agent_id: &str| moves().any(|transfer| transfer.to.agent_id == agent_id);
+        if app.has_persistent_volumes() {
+            // These instances have reservations, which nobody else can take, but the target of a move has none yet.
+            holds.retain(|agent_id, _| is_target(agent_id));
+            return self.with_move_targets(holds, app, moves().copied());
+        }
         let is_bound = self.is_node_bound(app);
         if !is_bound && holds.is_empty() && stopping.is_empty() && moves().next().is_none() {
             return BTreeMap::new();
@@ -161,12 +166,22 @@ impl Services {
                     .is_none_or(|agent| !agent.is_reachable || agent.keeps_instances());
             can_return && (!transfers.is_empty() || self.only_volume_elsewhere(app, &hold.host).is_none())
         });
-        let is_target = |agent_id: &str| moves().any(|transfer| transfer.to.agent_id == agent_id);
         self.drop_surplus_places(
             holds.iter_mut().filter(|(id, _)| !is_target(id) && !awaits_node(id)).map(|(_, hold)| hold),
             &occupancy,
         );
-        for target in moves().filter(|transfer| transfer.released.is_none()).map(|transfer| &transfer.to) {
+        self.with_move_targets(holds, app, moves().copied())
+    }
+
+    /// Completes the holds of an app with the room that it needs on the nodes to which its volumes are moving.
+    fn with_move_targets<'a>(
+        &self,
+        mut holds: BTreeMap<String, CapacityHold>,
+        app: &AppSpec,
+        moves: impl Iterator<Item = &'a Transfer>,
+    ) -> BTreeMap<String, CapacityHold> {
+        for target in moves.filter(|transfer| transfer.released.is_none()).map(|transfer| &transfer.to) {
+            let occupancy = self.occupancy(app, &[]);
             let hold = holds.entry(target.agent_id.clone()).or_default();
             let staying = occupancy.by_agent.get(target.agent_id.as_str()).map(|one| one.staying.as_slice());
             cover_move(hold, app, staying.unwrap_or_default(), &target.host);

@@ -16,7 +16,7 @@ const ROLE: &str = "marathon";
 const TOTAL: &str = "cpus:4;mem:1024;disk:1000;ports:[31000-31009]";
 
 /// An app whose instances have a persistent volume.
-fn database(instances: u32, more: Value) -> Value {
+pub(super) fn database(instances: u32, more: Value) -> Value {
     let volume = json!({ "containerPath": "data", "persistent": { "size": 100 } });
     let container = json!({ "type": "MESOS", "volumes": [volume] });
     let mut app = json!({

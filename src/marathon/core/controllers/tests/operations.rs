@@ -460,3 +460,34 @@ fn a_move_keeps_its_service_running_until_the_tasks_of_other_frameworks_are_know
     assert_eq!(nodes.transfer(1)["phase"], "done");
     assert_eq!(nodes.hosts("/db"), "b");
 }
+
+#[test]
+fn the_move_of_a_persistent_volume_holds_room_only_on_its_target() {
+    let mut nodes = cluster(&[crate::core::reservations_tests::database(1, json!({}))]);
+    nodes.script.core.set_hold_records(true);
+    let role = nodes.script.core.app("/db").expect("an app").role.to_string();
+    nodes.script.offer_in(&role, "a", "cpus:8;mem:1024;disk:1000;ports:[31000-31999]");
+    nodes.script.commit();
+    let launched = nodes.script.take_launches();
+    nodes.report(&launched, TaskRunning);
+    nodes.change("b", |agent| {
+        let resources =
+            mesita_api::resources::Resources::parse("cpus:8;mem:1024;disk:1000;ports:[31000-31999]");
+        let wire = resources.expect("resources").to_wire(mesita_api::resources::Format::PostRefinement);
+        std::sync::Arc::make_mut(&mut agent.info).resources = wire;
+    });
+    let held = |nodes: &Nodes| {
+        let holds = nodes.script.state.capacity().iter();
+        Vec::from_iter(holds.map(|hold| (hold.host.clone(), hold.amounts["cpus"])))
+    };
+    assert_eq!(held(&nodes), []);
+    let instance = nodes.script.instance(&launched[0]).expect("an instance");
+    let volume = instance.local_volumes.as_ref().expect("volumes").volumes[0].persistence_id.clone();
+    let request = TransferRequest::Move { volume, to: "node-b".to_owned(), leaves_host_paths: false };
+    nodes.begin(request).expect("begun");
+    nodes.script.commit();
+    assert_eq!(held(&nodes), [("b".to_owned(), 1_000)]);
+    nodes.ask(&OperationRequest::Cancel(1)).expect("canceled");
+    nodes.obey(3);
+    assert_eq!(held(&nodes), []);
+}
