@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use mesita_api::project_scope::project_group;
-use mesita_api::projects::{Goal, Leftovers, Monitoring, Release, ServiceChange, Verdict};
+use mesita_api::projects::{FailureCause, Goal, Leftovers, Monitoring, Release, ServiceChange, Verdict};
 use mesita_api::service::Instance;
 pub use mesita_api::service::{EndRelease, NewRelease, Project as ProjectRecord, Release as ReleaseRecord};
 use mesita_base::shared_map::SharedMap;
@@ -130,6 +130,12 @@ fn is_restorable_success(release: &ReleaseRecord) -> bool {
     !release.definitions.is_empty() && verdict_of(release) == Some(Verdict::Succeeded)
 }
 
+/// Whether a release has its definitions, and all its services became ready. Leftovers on an agent do not count against it.
+fn has_worked(release: &ReleaseRecord) -> bool {
+    let has_only_leftovers = || matches!(verdict_of(release), Some(Verdict::Failed(failure)) if failure.cause == FailureCause::NotRemoved);
+    is_restorable_success(release) || !release.definitions.is_empty() && has_only_leftovers()
+}
+
 /// The records of all projects, by the paths of their groups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Projects(SharedMap<String, Arc<ProjectRecord>>);
@@ -177,10 +183,10 @@ impl Projects {
         self.restorable(project).next_back()
     }
 
-    /// The last release of a project that has its definitions and has succeeded.
+    /// The last release of a project that has its definitions, and whose services became ready.
     #[must_use]
     pub fn last_success(&self, project: &str) -> Option<&ReleaseRecord> {
-        self.releases(project).iter().rfind(|release| is_restorable_success(release))
+        self.releases(project).iter().rfind(|release| has_worked(release))
     }
 
     /// The last release that succeeded before the current definitions were first deployed. So each further rollback goes further
@@ -195,9 +201,7 @@ impl Projects {
         {
             return Some(success);
         }
-        self.releases(project)
-            .iter()
-            .rfind(|release| release.number < first && is_restorable_success(release))
+        self.releases(project).iter().rfind(|release| release.number < first && has_worked(release))
     }
 
     /// The number of the release that introduced the definitions of this one, which may be a rollback.

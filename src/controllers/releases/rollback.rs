@@ -79,6 +79,8 @@ impl<'a> ReleaseDraft<'a> {
                     replaced.push(service.id().to_owned());
                 }
                 self.warn_of_mounts(service);
+            } else if action == ServiceAction::Restart {
+                self.keep_survivors(service);
             }
             if action != ServiceAction::Keep {
                 self.check_secrets_exist(service, target.number)?;

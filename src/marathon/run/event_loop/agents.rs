@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mesita_api::agent_names::machine_name;
 use mesita_api::autoscaling::LoadSample;
 use mesita_api::discovery::TaskPort;
 use mesita_api::interfaces::OperatorApi;
@@ -50,20 +51,21 @@ impl ServiceLoop {
 
     pub(super) fn prune(&self, term: &Term, round: u64, agent_id: String, request: Prune) {
         let (operator, view) = (Arc::clone(&self.master.operator), self.registry.view());
-        let lost =
-            view.agent(&agent_id.clone().into()).filter(|agent| agent.standing == Standing::Unreachable);
-        let lost = lost.map(|agent| mesita_api::agent_names::machine_name(&agent.info).to_owned());
+        let agent = view.agent(&agent_id.clone().into());
+        let standing = agent.map(|agent| (agent.standing, machine_name(&agent.info).to_owned()));
         term.await_input(async move {
-            let result = match lost {
+            let result = match standing {
+                Some((Standing::Admitted, _)) => operator.prune(agent_id.clone().into(), request).await,
                 // The user need not wait for a machine that is known to be down.
-                Some(host) => {
+                Some((Standing::Unreachable, host)) => {
                     let problem = format!(
                         "containers and volumes of {} may remain on {host}, which is down",
                         request.project
                     );
                     Ok(Pruned { problems: vec![problem], ..Pruned::default() })
                 }
-                None => operator.prune(agent_id.clone().into(), request).await,
+                // The agent has left the cluster, and cannot return.
+                Some((Standing::Gone, _)) | None => Ok(Pruned::default()),
             };
             Some(Input::Pruned { round, agent_id, result })
         });

@@ -415,3 +415,32 @@ fn the_history_says_when_the_schedule_of_a_job_pauses_and_resumes() {
     differences(stop());
     assert_eq!(differences(deployment(&services, false)), ["report: schedule resumed"]);
 }
+
+#[test]
+fn a_rollback_keeps_the_instance_whose_larger_replacement_has_never_started() {
+    let mut script = Script::with_project(&[web("1", &[])]);
+    script.core.has_copy_records = true;
+    let old = script.tasks_of("/shop/web");
+    let mut larger = web("1", &[]);
+    larger.app["cpus"] = json!(1_000);
+    script.release(&deployment(&[larger], false));
+    script.launch_all();
+    let release = script.deploy(&rollback(Some(1)));
+    assert_eq!(script.tasks_of("/shop/web"), old);
+    assert_eq!(script.shown(release).changes["web"].differences, ["cpus", "keeps running"]);
+}
+
+#[test]
+fn a_release_that_only_left_something_on_an_agent_is_a_rollback_target() {
+    let mut script = Script::with_project(&[web("1", &[]), service("old", 1, "")]);
+    let remove_all_but = Some(["web".to_owned()].into());
+    let apply =
+        Apply { services: vec![web("2", &[])], goal: Goal::Settled, remove_all_but, ..Apply::default() };
+    let good = script.deploy(&ProjectChange::Apply(apply));
+    script.run_for(seconds(2));
+    let problems = vec!["containers may remain on b, which is down".to_owned()];
+    script.answer_prunes(&Ok(mesita_api::projects::Pruned { problems, ..Default::default() }));
+    assert_eq!(script.cause(good), Some(FailureCause::NotRemoved));
+    script.deploy(&deployment(&[web("3", &[])], false));
+    assert_eq!(script.release(&rollback(None)).restores, Some(good));
+}
