@@ -153,7 +153,7 @@ pub(crate) fn machine_loads(view: &dyn ClusterView) -> Loads {
 
 /// Like [`machine_loads`], but includes the tasks of other frameworks. A service that moves with its volume stops first,
 /// and can then start nowhere else.
-pub(super) fn loads_for_volumes(view: &dyn ClusterView) -> Loads {
+pub(crate) fn loads_for_volumes(view: &dyn ClusterView) -> Loads {
     let mut loads = machine_loads(view);
     for (agent_id, other) in &view.nodes().other_tasks {
         let Some(load) = loads.get_mut(agent_id) else { continue };

@@ -75,7 +75,7 @@ pub use holds::{
     LaunchConditions, held_instances, held_services, is_held_by_plan, launch_conditions, transfer_reasons,
     volume_hold,
 };
-pub(crate) use machines::{Loads, machine_loads, room_refusal};
+pub(crate) use machines::{Loads, loads_for_volumes, machine_loads, room_refusal};
 pub use progress::Operations;
 pub use records::Records;
 pub use repositories::repository_file;

@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::marathon::MarathonError;
 use mesita_api::projects::{Goal, Verdict};
 use mesita_api::task_labels::CONTAINER_NAME;
 use mesita_definitions::routes::REMOVED_BY_RELEASE;
-use mesita_definitions::{AppSpec, contested_data_or_address};
+use mesita_definitions::{AppSpec, Behavior, contested_data, contested_data_or_address};
 
 use super::auth_services::authenticates;
 use super::containers::{name_of, service_id};
@@ -24,7 +25,7 @@ use super::ports::common_ports;
 use super::progress::{OpenRelease, ReleaseProgress};
 use super::removal::propose_removal;
 use super::routes::routes_of;
-use crate::operations::machine_loads;
+use crate::operations::{loads_for_volumes, machine_loads};
 use crate::{AppsView, Context, ReleasesView};
 
 /// Time for which the old service runs beside a healthy successor. Meanwhile every ingress learns of the successor, and the old
@@ -89,6 +90,34 @@ impl ReleaseDraft<'_> {
             self.relabel(old, REMOVED_BY_RELEASE, Some(number.to_string()));
         }
         postponed.iter().map(|old| old.id().to_owned()).collect()
+    }
+
+    /// Rejects a rename that would stop a service for a larger successor, which has no room on the node with its data.
+    pub(super) fn check_room_of_successors(&self) -> Result<(), MarathonError> {
+        if self.behavior != Behavior::Deploy || !self.view.nodes().have_names() {
+            return Ok(());
+        }
+        let mut services = self.started_services();
+        services.retain(|new| new.instances() > 0 && self.before.get(new.id()).is_none());
+        for old in self.order.removed.iter().filter_map(|id| self.before.get(id)) {
+            let takes_over = |new: &&Arc<AppSpec>| {
+                contested_data(old, new).is_some() && !new.resources.without(&old.resources).is_empty()
+            };
+            let Some(new) = services.iter().find(takes_over) else { continue };
+            let loads = loads_for_volumes(self.view);
+            for instance in self.view.live_instances(old.id()) {
+                let load = loads.get(&instance.agent_id).map(|load| load.with(old, -1).with(new, 1));
+                let Some(resource) = load.and_then(|load| load.lacks()) else { continue };
+                return Err(MarathonError::BadRequest(format!(
+                    "{} would stop for {}, which reserves more and could not start, because {} does not have \
+                     enough free {resource}; deploy the rename first, and then raise the reservation",
+                    name_of(old),
+                    name_of(new),
+                    self.view.nodes().name_of(&instance.agent_id, &instance.host)
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Why a removed service must end before these services start.

@@ -335,3 +335,27 @@ fn a_renamed_database_inherits_the_room_of_its_predecessor() {
     nodes.start_all();
     assert_eq!([nodes.hosts("/store"), nodes.hosts("/batch")], ["a", ""]);
 }
+
+#[test]
+fn a_rename_is_rejected_if_the_larger_successor_has_no_room_next_to_its_data() {
+    use mesita_api::projects::{Apply, ProjectChange, ServiceDefinition};
+
+    let release = |name: &str, cpus: u32| {
+        let mut app = database(&json!({}));
+        app["id"] = format!("/shop/{name}").into();
+        app["cpus"] = json!(cpus);
+        app["labels"] = json!({ "mesita/project": "shop", "mesita/service": name });
+        let services = vec![ServiceDefinition { app, ..ServiceDefinition::default() }];
+        let remove_all_but = Some([name.to_owned()].into());
+        ProjectChange::Apply(Apply { services, remove_all_but, waits_its_turn: true, ..Apply::default() })
+    };
+    let mut nodes = Nodes::running(&[]);
+    nodes.script.release(&release("db", 2));
+    nodes.script.subscribe();
+    nodes.start_all();
+    let usage = mesita_controllers::OtherUsage { milli_cpus: 5_000, milli_mem: 0 };
+    nodes.script.core.set_other_tasks([(format!("agent-{}", nodes.hosts("/shop/db")), usage)].into());
+    let refusal = nodes.script.try_release(&release("store", 4)).expect_err("rejected").to_string();
+    assert!(refusal.contains("db would stop for store") && refusal.contains("enough free CPUs"), "{refusal}");
+    nodes.script.try_release(&release("store", 3)).expect("it fits");
+}

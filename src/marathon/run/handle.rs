@@ -306,15 +306,13 @@ impl Handle {
             request => request,
         };
         let is_confined = principal.as_deref() == Some(CONTAINER_CALLER);
-        if let Request::Projects(request) = request {
-            return Box::pin(self.answer_for_project(request, origin, is_confined)).await;
-        }
-        if let Request::Operations(operation) = &request
-            && super::other_tasks::are_needed_for(operation)
-        {
+        if super::other_tasks::are_needed_for(&request) {
             let usage = super::other_tasks::look_up(self.operator.as_ref(), &self.registry.view()).await;
             let usage = usage.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
             self.ask(|answer| LoopRequest::OtherTasks { usage, answer }).await?;
+        }
+        if let Request::Projects(request) = request {
+            return Box::pin(self.answer_for_project(request, origin, is_confined)).await;
         }
         let is_plan =
             matches!(request, Request::Operations(OperationRequest::Migrate(MigrationRequest::Plan(_))));

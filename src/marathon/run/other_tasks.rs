@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
+use mesita_api::marathon::Request;
+use mesita_api::projects::{ProjectChange, ProjectRequest};
 use mesita_api::resources::Resources;
 use mesita_api::tasks::is_terminal;
 use mesita_api::transfers::{OperationRequest, TransferRequest};
@@ -16,8 +18,19 @@ use crate::core::has_other_frameworks;
 /// How long the master may take to list all tasks.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Whether a request may place a volume on another node.
-pub(super) fn are_needed_for(request: &OperationRequest) -> bool {
+/// Whether a request may stop a service that can then start on only one node.
+pub(super) fn are_needed_for(request: &Request) -> bool {
+    match request {
+        Request::Operations(request) => may_place_volume(request),
+        // A removed service may hand its data to a larger one.
+        Request::Projects(ProjectRequest::Change { change, .. }) => {
+            matches!(&**change, ProjectChange::Apply(apply) if apply.remove_all_but.is_some())
+        }
+        _ => false,
+    }
+}
+
+fn may_place_volume(request: &OperationRequest) -> bool {
     match request {
         OperationRequest::Begin { request, .. } => {
             !matches!(**request, TransferRequest::Backup { .. } | TransferRequest::Verify { .. })

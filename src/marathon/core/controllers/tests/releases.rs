@@ -44,7 +44,7 @@ impl Script {
         script
     }
 
-    pub(super) fn try_release(&mut self, change: &ProjectChange) -> Result<Receipt, MarathonError> {
+    pub(in crate::core) fn try_release(&mut self, change: &ProjectChange) -> Result<Receipt, MarathonError> {
         let id = format!("deployment-{}", self.core.rng.uuid());
         let planned = self.core.plan_request(&self.state, "shop", change, "ada", id, self.now.wall)?;
         self.apply(Command::Put(Box::new(planned.plan)));
@@ -52,7 +52,7 @@ impl Script {
         Ok(planned.receipt)
     }
 
-    pub(super) fn release(&mut self, change: &ProjectChange) -> Receipt {
+    pub(in crate::core) fn release(&mut self, change: &ProjectChange) -> Receipt {
         self.try_release(change).expect("accepted")
     }
 
