@@ -33,6 +33,7 @@ use super::volume_groups::{
     place_group_among,
 };
 use super::volume_kind::{HasVolumeKind, VolumeKind};
+use crate::replicas::is_planned_stop;
 use crate::{AgentAvailability, ClusterView, KnownAgent, PlacementView, VolumesView};
 
 /// Number of ended transfers whose records stay.
@@ -377,6 +378,24 @@ fn placement_problem(view: &dyn PlacementView, group: &VolumeGroup, agent: &Know
     let problem = place_group(view, group, agent, &mut loads_for_volumes(view)).err()?;
     let name = group.volumes.first().map_or("", |volume| &volume.name);
     Some(format!("cannot place {name} on {} because {problem}", agent.machine().name))
+}
+
+/// Why a move or a backup must not stop its services now: the node has a condition that may keep them from starting again.
+pub(super) fn restart_problem(view: &dyn ClusterView, transfer: &Transfer) -> Option<String> {
+    let pauses = matches!(transfer.purpose, Purpose::Backup { pauses: true, .. });
+    if transfer.phase != Phase::Copying || pauses || !is_planned_stop(transfer) {
+        return None;
+    }
+    let conditions = &view.nodes().get(&transfer.to.agent_id)?.conditions;
+    let mut running = transfer.services.iter().filter(|id| view.live_instances(id).next().is_some());
+    running.find_map(|id| {
+        let condition = conditions.obstacle(view.app(id)?.images().next().is_some())?;
+        let fault = condition.describe(&transfer.to.name);
+        Some(format!(
+            "{fault}, so {id} was not stopped, because it might not start again; {}",
+            condition.remedy()
+        ))
+    })
 }
 
 /// Why the services of a move must not stop for it. Its target may have filled up since the move began.

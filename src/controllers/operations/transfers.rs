@@ -31,7 +31,9 @@ use super::replica_restores::{joint_transfers, missing_primary};
 use super::reservations::reservation_of;
 use super::surveys::Surveys;
 use super::transfer_orders::phase_orders;
-use super::transfer_plan::{backup_source_problem, choice_problem, known_backup, move_target_problem};
+use super::transfer_plan::{
+    backup_source_problem, choice_problem, known_backup, move_target_problem, restart_problem,
+};
 use super::transfer_updates::{end_transfer, next_phase, restart_transfer};
 use super::transfer_waits::{blocking_task, failed_service, unstarted_service};
 use super::volume_groups::is_abandoned_volume;
@@ -270,7 +272,8 @@ impl TransferWork {
                 self.give_order(context, agenda, Command::ListOtherTasks);
                 return None;
             }
-            if stops_for_move && let Some(problem) = move_target_problem(view, transfer) {
+            let room_problem = if stops_for_move { move_target_problem(view, transfer) } else { None };
+            if let Some(problem) = restart_problem(view, transfer).or(room_problem) {
                 return Some(end_transfer(view, transfer, Phase::Failed, Some(&problem), now.wall));
             }
             // The wait for a joint transfer is no stall.

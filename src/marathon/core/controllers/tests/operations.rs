@@ -491,3 +491,23 @@ fn the_move_of_a_persistent_volume_holds_room_only_on_its_target() {
     nodes.obey(3);
     assert_eq!(held(&nodes), []);
 }
+
+#[test]
+fn a_backup_does_not_stop_a_service_on_a_node_with_a_full_disk() {
+    use mesita_messages::node_conditions::{Condition, Conditions};
+
+    for condition in [Condition::EngineDiskFull, Condition::DataDiskFull] {
+        let mut nodes = with_database();
+        let tasks = nodes.script.tasks();
+        let volume = "data".to_owned();
+        let backup =
+            TransferRequest::Backup { volume, store: Some(store()), hooks: None, copy: None, pauses: false };
+        nodes.begin(backup).expect("begun");
+        nodes.change("a", |agent| agent.conditions = Conditions::only(condition, "details"));
+        nodes.obey(8);
+        let ended = nodes.transfer(1);
+        assert_eq!(ended["phase"], "failed", "{ended}");
+        assert!(ended["problem"].to_string().contains("full on node-a, so /db was not stopped"), "{ended}");
+        assert_eq!(nodes.script.tasks(), tasks);
+    }
+}
