@@ -104,6 +104,11 @@ impl OtherEngine {
         self.wait_until_ready();
     }
 
+    /// Its data root.
+    pub(crate) fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
     pub(crate) fn socket(&self) -> PathBuf {
         self.folder.path().join("socket")
     }

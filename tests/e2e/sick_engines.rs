@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -119,7 +121,7 @@ impl Drop for Shop {
         // With live-restore, they would outlive their engine.
         self.cluster.nodes.iter_mut().for_each(crate::nodes::Node::kill);
         for pid in self.processes().into_keys() {
-            let _ = std::process::Command::new("kill").args(["-KILL", &pid.to_string()]).status();
+            let _ = Command::new("kill").args(["-KILL", &pid.to_string()]).status();
         }
     }
 }
@@ -204,4 +206,73 @@ fn a_node_outlasts_restarts_of_its_engine_and_the_history_tells_what_happened() 
     ] {
         assert!(history.iter().any(|recorded| recorded == event), "{event} is not in {history:#?}");
     }
+}
+
+/// A small file system in memory.
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    /// Takes the place of a directory, and of its content.
+    fn replace(directory: PathBuf) -> Self {
+        let script = r#"mv "$0" "$0.old" && mkdir "$0" && mount -t tmpfs -o size=400m tmpfs "$0" && cp -a "$0.old/." "$0""#;
+        assert!(Command::new("sh").args(["-c", script]).arg(&directory).status().expect("sh runs").success());
+        Self(directory)
+    }
+
+    fn fill_all_but(&self, bytes: u64) {
+        let space = nix::sys::statvfs::statvfs(&self.0).expect("a file system");
+        let length = (space.blocks_available() * space.fragment_size() - bytes).to_string();
+        let status = Command::new("fallocate").args(["-l", &length]).arg(self.0.join("filler")).status();
+        assert!(status.expect("fallocate runs").success());
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn a_service_restarts_on_an_almost_full_disk_and_its_output_continues_after_a_corrupt_log() {
+    let Some(image) = Image::make() else { return };
+    let Some(mut shop) = Shop::deploy(&image, "full") else { return };
+    shop.cluster.engines[SICK].stop();
+    let disk = SmallDisk::replace(shop.cluster.engines[SICK].data());
+    shop.cluster.engines[SICK].start_again(false);
+    shop.wait_for_conditions(&[]);
+    shop.wait_for_instances([1, 1, 2]);
+    let db =
+        |shop: &Shop| shop.processes().into_iter().find(|(_, service)| service == "db").map(|(pid, _)| pid);
+
+    disk.fill_all_but(30 << 20);
+    shop.wait_for_conditions(&["engine-disk-full"]);
+    let crashed = db(&shop).expect("a database");
+    signal_process(crashed, "KILL");
+    let pid = wait_for("the restart", || db(&shop).filter(|pid| *pid != crashed));
+    shop.wait_for_instances([1, 1, 2]);
+    fs::remove_file(disk.0.join("filler")).expect("removed");
+
+    // A restarted node continues from Docker's log.
+    let print = |text: &str| fs::write(format!("/proc/{pid}/fd/1"), text).expect("written");
+    print("before\n");
+    wait_for("the first line", || shop.run(&["logs", "db"]).contains("before").then_some(()));
+    let (_, found) =
+        request_at(&shop.cluster.engines[SICK].socket(), "GET", "/containers/shop-db-1/json", b"");
+    let found: Value = serde_json::from_slice(&found).expect("JSON");
+    let log =
+        disk.0.join("containers").join(found["Id"].as_str().expect("an ID")).join("local-logs/container.log");
+    shop.cluster.nodes[SICK].kill();
+    fs::OpenOptions::new()
+        .append(true)
+        .open(log)
+        .and_then(|mut log| log.write_all(b"torn entry"))
+        .expect("written");
+    print("a line that makes Docker read past the torn entry\n");
+    shop.cluster.restart(SICK);
+    let output = wait_for("new output", || {
+        print("after\n");
+        Some(shop.run(&["logs", "db"])).filter(|output| output.contains("after"))
+    });
+    assert!(!output.contains("Error grabbing logs") && output.matches("before").count() == 1, "{output}");
 }

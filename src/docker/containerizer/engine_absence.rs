@@ -20,16 +20,18 @@ use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec, Started};
 use mesita_base::backoff::Backoff;
 use mesita_base::id::ContainerId;
 use mesita_base::time::{Clock as _, Mono};
+use mesita_messages::node_conditions::Condition;
 use mesita_os::processes;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::container_plan::docker_info;
 use super::containers::{RETRY_DELAYS, Shared};
 use super::ends::end_of;
 use super::probe::ProbeTarget;
 use super::shared_engine::signal_number;
-use crate::engine::{EngineError, PastEvent, is_podman, past_events, time_parameter};
+use crate::engine::{EngineError, PastEvent, find_image, is_podman, past_events, time_parameter};
 
 /// How long a launch waits for an engine that has run before. Most engines restart within this time.
 const LAUNCH_PATIENCE: Duration = Duration::from_secs(10);
@@ -52,23 +54,39 @@ impl Shared {
         self: Arc<Self>,
         spec: LaunchSpec,
     ) -> Result<Started, LaunchFailure> {
-        let known = self.health.conditions().present.into_iter();
-        let mut obstacles =
-            known.filter(|(condition, _)| self.config.is_node || !condition.is_engine_outage());
-        if let Some((condition, details)) = obstacles.next() {
+        let present = self.health.conditions().present;
+        let failure_of = |condition: Condition| {
+            let details = present.get(&condition)?;
             let what = condition.describe("this node");
-            let remedy = condition.remedy();
-            return Err(LaunchFailure::Engine(format!("{what} ({details}); {remedy}")));
+            Some(LaunchFailure::Engine(format!("{what} ({details}); {}", condition.remedy())))
+        };
+        let mut outages = present.keys().filter(|one| self.config.is_node && one.is_engine_outage());
+        if let Some(failure) = outages.find_map(|condition| failure_of(*condition)) {
+            return Err(failure);
+        }
+        // The service framework restarts services on an almost full disk, but a download would fill the rest of it.
+        if let Some(failure) = failure_of(Condition::EngineDiskFull)
+            && spec.kept().is_none()
+            && !self.has_image_of(&spec).await
+        {
+            return Err(failure);
         }
         // A machine on which no engine ever answered probably has none.
         let patience = if self.engine.has_answered() { LAUNCH_PATIENCE } else { Duration::ZERO };
         self.await_engine(patience).await.map_err(|error| LaunchFailure::Engine(error.to_string()))?;
         self.monitor_engine();
         let outcome = Box::pin(Arc::clone(&self).launch(spec)).await;
-        if outcome.is_ok() || self.engine.check().await.is_ok() {
+        let has_space = !present.contains_key(&Condition::EngineDiskFull);
+        if outcome.is_ok() || has_space && self.engine.check().await.is_ok() {
             return outcome;
         }
         outcome.map_err(|failure| LaunchFailure::Engine(failure.to_string()))
+    }
+
+    /// Whether the engine is known to have the image of a task.
+    async fn has_image_of(&self, spec: &LaunchSpec) -> bool {
+        let (Ok(client), Ok(info)) = (self.engine.client().await, docker_info(spec)) else { return false };
+        matches!(find_image(client, &info.image).await, Ok(Some(_)))
     }
 
     /// Waits for the engine that has the containers of the agent's previous run.

@@ -61,11 +61,18 @@ const BATCH_ENTRIES: usize = 1024;
 /// Shortest and longest pause between two readings of the log while the container runs.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
+/// Added to a container's standard error where output is missing.
+const GAP_NOTICE: &str =
+    "mesita: some output is missing here, because Docker's log is corrupt (was the disk full?)\n";
+
 /// Why output of a container has not reached its sandbox.
 #[derive(Debug, thiserror::Error)]
 enum CopyError {
     #[error(transparent)]
     Engine(#[from] EngineError),
+    /// A full disk can leave a partial entry, at which every later reading of the log fails.
+    #[error("Docker's log is corrupt")]
+    CorruptLog,
     #[error("cannot store the output in {sandbox}: {error}")]
     Store { sandbox: PathBuf, error: io::Error },
 }
@@ -298,8 +305,18 @@ impl Copier {
                     }
                 }
                 // A full disk must not keep the task from ending: removing its container is what frees the space.
-                Err(problem @ CopyError::Store { .. }) if is_last => {
+                Err(problem @ (CopyError::Store { .. } | CopyError::CorruptLog)) if is_last => {
                     return tracing::warn!(%problem, %container, "the end of a container's output is lost");
+                }
+                Err(CopyError::CorruptLog) => {
+                    let copied = tokio::select! {
+                        copied = self.copy_past_corrupt_log(engine, container) => copied,
+                        // A container that has already exited never closes the connection.
+                        () = some_time_after(&mut ended) => return,
+                    };
+                    if let Err(problem) = copied {
+                        tracing::warn!(%problem, %container, "cannot copy a container's output; retrying");
+                    }
                 }
                 Err(problem) => {
                     tracing::warn!(%problem, %container, "cannot copy a container's output; retrying");
@@ -310,6 +327,14 @@ impl Copier {
                 changed = ended.changed() => if changed.is_err() { return },
             }
         }
+    }
+
+    /// Marks the gap in the output, and copies what the container writes from now on.
+    async fn copy_past_corrupt_log(&self, engine: &Engine, container: &str) -> Result<(), CopyError> {
+        let attached = attach(engine.client().await?, container, false, false).await?;
+        tracing::warn!(%container, "Docker's log of a container is corrupt, so some of its output is lost");
+        let notice = LogOutput::StdErr { message: GAP_NOTICE.into() };
+        self.copy_attached(futures_util::stream::iter([Ok(notice)]).chain(attached.entries).boxed()).await
     }
 
     /// Reads the log once, from the checkpoint to its end. Returns whether it had new output.
@@ -337,13 +362,16 @@ impl Copier {
                     Ok(LogOutput::StdErr { message }) => {
                         reading.entry(true, &message, target).map_err(disk)?
                     }
+                    Ok(LogOutput::Console { message }) if engine::is_log_error(&message) => {
+                        outcome = Err(CopyError::CorruptLog);
+                    }
                     Ok(LogOutput::StdOut { message } | LogOutput::Console { message }) => {
                         reading.entry(false, &message, target).map_err(disk)?;
                     }
                     Ok(LogOutput::StdIn { .. }) => {}
                     // The engine is removing the container, and has no more of its output.
                     Err(error) if engine::is_conflict(&error) || engine::is_absent(&error) => {}
-                    Err(error) => outcome = Err(EngineError::from(error)),
+                    Err(error) => outcome = Err(EngineError::from(error).into()),
                 }
             }
             reading.flush(target).map_err(disk)?;
@@ -358,6 +386,13 @@ impl Copier {
     fn last_bytes(&self) -> [Option<u8>; 2] {
         *self.last_bytes.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Completes when a container has ended, and its last output has had time to arrive.
+async fn some_time_after(ended: &mut watch::Receiver<bool>) {
+    // Without a sender, nobody waits for the output either.
+    drop(ended.wait_for(|ended| *ended).await);
+    tokio::time::sleep(END_TIMEOUT).await;
 }
 
 /// Deletes the files that store how much output of a container was copied.

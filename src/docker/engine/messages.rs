@@ -94,6 +94,16 @@ pub(super) fn registry_failure_kind(message: &str) -> FailureKind {
     }
 }
 
+/// Whether a line of a container's log, requested with timestamps, is Docker's report that it cannot read any further.
+pub(crate) fn is_log_error(line: &[u8]) -> bool {
+    // Without a terminal, the line has the header of a stream that the client library does not know.
+    let text = match line {
+        [3, 0, 0, 0, _, _, _, _, text @ ..] => text,
+        text => text,
+    };
+    text.starts_with(b"Error grabbing logs")
+}
+
 /// Whether the classic image store has rejected a pull because it has another platform of the same index under that digest.
 pub(super) fn is_digest_taken(message: &str) -> bool {
     message.to_lowercase().contains("cannot overwrite digest")

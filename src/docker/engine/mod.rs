@@ -66,7 +66,7 @@ pub use image_report::report_of;
 pub use inspection::ReadContainers;
 pub(crate) use long_calls::LongCalls;
 pub use messages::Refusal;
-pub(crate) use messages::start_error;
+pub(crate) use messages::{is_log_error, start_error};
 pub use own_container::{OwnContainer, is_current_run};
 pub use pausing::pause;
 pub(crate) use pausing::start_unpaused;
