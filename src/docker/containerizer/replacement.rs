@@ -266,7 +266,11 @@ impl KeptStart<'_> {
             return Ok(());
         }
         // Without force, the engine refuses if another owner has started the container in the meantime.
-        remove(client, &other.id, self.is_own(other)).await.map_err(failed)
+        match remove(client, &other.id, self.is_own(other)).await {
+            // Its dependents are replaced only after this start. The next replacement or `down` removes it.
+            Err(error) if error.refusal() == Some(Refusal::HasDependents) && !other.is_running => Ok(()),
+            removed => removed.map_err(failed),
+        }
     }
 }
 

@@ -27,6 +27,10 @@ use crate::engine::{EngineError, ReadContainers as _, is_absent, is_podman, time
 
 /// Time that the events about the end of a container get to arrive, after the engine has reported that end.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// An exit within this time after an unknown signal is attributed to that signal, unless its code reports an error.
+const SIGNAL_EXIT_DELAY: Duration = Duration::from_secs(10);
+/// The exit code of a process that a signal has killed is this plus the number of the signal.
+const SIGNAL_EXIT_BASE: i32 = 128;
 /// Time after an end in which Podman records that a user has asked for it. Docker records that before the end.
 const LATE_STOP_TIMEOUT: Duration = Duration::from_millis(300);
 /// Interval between two questions whether the engine has restarted a container.
@@ -66,6 +70,8 @@ pub(super) fn place_of(spec: &LaunchSpec) -> Option<ContainerPlace> {
 struct RunEvents {
     is_asked_to_stop: bool,
     is_signalled: bool,
+    /// When the last signal was sent whose number the event omits, as Podman's do.
+    unknown_signal_at: Option<Timestamp>,
     is_out_of_memory: bool,
     exit_code: Option<i32>,
     /// When the engine has noticed the end, by its own clock.
@@ -73,19 +79,30 @@ struct RunEvents {
 }
 
 impl RunEvents {
-    /// Notes an event. `stop_signal` is that of the container, by name or number.
+    /// Notes an event, which happened at `ended_at`. `stop_signal` is that of the container, by name or number.
     fn note(&mut self, action: &str, attributes: &HashMap<String, String>, stop_signal: &str) {
         let number = |key: &str| attributes.get(key).and_then(|text| text.parse::<i32>().ok());
         match action {
             // The engine also logs signals that ask for something else, such as a new configuration.
             "kill" => {
                 self.is_signalled = true;
-                let stops = [Some(Signal::SIGKILL as i32), signal_number(stop_signal)];
-                self.is_asked_to_stop |= number("signal").is_none() || stops.contains(&number("signal"));
+                match number("signal") {
+                    Some(signal) => {
+                        self.is_asked_to_stop |=
+                            signal == Signal::SIGKILL as i32 || Some(signal) == signal_number(stop_signal);
+                    }
+                    None => self.unknown_signal_at = self.ended_at,
+                }
             }
             "stop" => self.is_asked_to_stop = true,
             "oom" => self.is_out_of_memory = true,
-            "die" => self.exit_code = self.exit_code.or_else(|| number("exitCode").or(Some(KILLED))),
+            "die" => {
+                let code = *self.exit_code.get_or_insert_with(|| number("exitCode").unwrap_or(KILLED));
+                let delay = self.ended_at.zip(self.unknown_signal_at).map(|(end, signal)| end.since(signal));
+                let is_like_a_stop = code == 0 || code > SIGNAL_EXIT_BASE;
+                self.is_asked_to_stop |=
+                    is_like_a_stop && delay.is_some_and(|delay| delay <= SIGNAL_EXIT_DELAY);
+            }
             _ => {}
         }
     }
@@ -211,8 +228,8 @@ impl Shared {
                     && let Some(Ok(event)) = events.next().await
                 {
                     let attributes = event.actor.and_then(|actor| actor.attributes).unwrap_or_default();
-                    run.note(&event.action.unwrap_or_default(), &attributes, stop_signal);
                     run.ended_at = event.time_nano.map(Timestamp::from_nanos);
+                    run.note(&event.action.unwrap_or_default(), &attributes, stop_signal);
                 }
                 if run.exit_code.is_some() {
                     if !run.is_asked_to_stop && is_podman().await.unwrap_or(false) {
@@ -312,6 +329,19 @@ mod tests {
         }
         for (signal, stop_signal) in [("1", "SIGTERM"), ("15", "SIGINT"), ("10", "nonsense")] {
             assert!(!is_stop(signal, stop_signal), "{signal} for {stop_signal}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_signal_is_a_stop_only_if_the_container_exits_from_it() {
+        for (seconds, code, is_stop) in
+            [(0, "137", true), (9, "0", true), (1, "1", false), (60, "137", false)]
+        {
+            let mut run = RunEvents { ended_at: Some(Timestamp::from_nanos(0)), ..RunEvents::default() };
+            run.note("kill", &HashMap::new(), "SIGTERM");
+            run.ended_at = Some(Timestamp::from_nanos(seconds * 1_000_000_000));
+            run.note("die", &HashMap::from([("exitCode".to_owned(), code.to_owned())]), "SIGTERM");
+            assert_eq!(run.is_asked_to_stop, is_stop, "{code} after {seconds} s");
         }
     }
 

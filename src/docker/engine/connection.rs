@@ -137,7 +137,14 @@ pub async fn has_named_contexts() -> Result<bool, EngineError> {
 /// # Errors
 /// The engine does not answer, or refuses the name.
 pub async fn find_image(client: &bollard::Docker, name: &str) -> Result<Option<ImageInspect>, EngineError> {
-    super::if_present(client.inspect_image(name).await)
+    let Some(mut image) = super::if_present(client.inspect_image(name).await)? else { return Ok(None) };
+    if let (Some(id), Some(config)) = (&image.id, &mut image.config)
+        && config.healthcheck.is_none()
+        && is_podman().await?
+    {
+        config.healthcheck = super::inspection::podman_health_check(id).await?;
+    }
+    Ok(Some(image))
 }
 
 /// Whether the engine can give a container a hardware address in each of its networks.

@@ -4,10 +4,17 @@
 //! would make a listing fail.
 
 use bollard::errors::Error;
-use bollard::models::{ContainerInspectResponse, ContainerSummary};
+use bollard::models::{ContainerInspectResponse, ContainerSummary, HealthConfig};
 use bollard::query_parameters::ListContainersOptions;
+use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use super::EngineError;
+use super::raw_connection::RawConnection;
+
+/// Maximum size of Podman's description of an image, which includes its history.
+const MAX_IMAGE_BYTES: usize = 16 << 20;
 
 /// Replaces `list_containers` and `inspect_container` of the client library.
 pub trait ReadContainers {
@@ -36,6 +43,22 @@ impl ReadContainers for bollard::Docker {
     async fn read_container(&self, name: &str) -> Result<ContainerInspectResponse, Error> {
         self.inspect_container(name, None).await.or_else(with_docker_states)
     }
+}
+
+/// The health check of an image on Podman, whose Docker-compatible API omits it.
+pub(super) async fn podman_health_check(image_id: &str) -> Result<Option<HealthConfig>, EngineError> {
+    let failed =
+        |problem: String| EngineError::Request(format!("cannot inspect image {image_id}: {problem}"));
+    let mut connection = RawConnection::open().await?;
+    let response = connection.get(&format!("/libpod/images/{image_id}/json")).await?;
+    if !response.status().is_success() {
+        return Err(failed(format!("Podman responded with {}", response.status())));
+    }
+    let body = Limited::new(response.into_body(), MAX_IMAGE_BYTES).collect().await;
+    let body = body.map_err(|error| failed(error.to_string()))?.to_bytes();
+    let mut image: Value = serde_json::from_slice(&body).map_err(|error| failed(error.to_string()))?;
+    let check = image.get_mut("Healthcheck").map(Value::take).unwrap_or_default();
+    serde_json::from_value(check).map_err(|error| failed(error.to_string()))
 }
 
 /// Parses a refused answer again, with Docker's names for Podman's states. Any other state stays an error, because

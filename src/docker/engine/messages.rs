@@ -41,6 +41,8 @@ pub enum Refusal {
     AlreadyExists,
     /// The engine is already doing this for another client.
     InProgress,
+    /// Podman keeps a container while another one uses its network.
+    HasDependents,
 }
 
 impl Refusal {
@@ -51,7 +53,9 @@ impl Refusal {
         }
         let says = |phrases: &[&str]| contains_any(message, phrases);
         let outdated = ["not found", "Invalid address", "no configured subnet", "user specified IP address"];
-        if says(&["Address already in use", "is already allocated to container"]) {
+        if says(&["has dependent containers"]) {
+            Some(Self::HasDependents)
+        } else if says(&["Address already in use", "is already allocated to container"]) {
             Some(Self::AddressTaken)
         } else if says(&["already in use"]) && !says(&["address already in use"]) {
             Some(Self::NameTaken)
