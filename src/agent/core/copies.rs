@@ -337,7 +337,11 @@ pub fn survey(store: &mut dyn CopyStore, claim: &VolumeClaim) -> Result<LocalCop
             continue;
         }
         store.unlock();
-        let contents = store.measure(position)?;
+        let contents = match store.measure(position) {
+            // A rootless engine's files may be unreadable. Such a copy is kept, and the user can still switch to it.
+            Err(error) if error.is_lasting => continue,
+            measured => measured?,
+        };
         let is_modified = copy.contents.is_some_and(|earlier| earlier != contents);
         if is_obsolete && !is_modified {
             store.remove(position)?;
@@ -464,4 +468,53 @@ pub fn remove(store: &mut dyn CopyStore, volume: &Volume) -> Result<()> {
         store.remove(Position::Mounted)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Has one old copy, which it cannot measure.
+    struct UnreadableStore {
+        copies: LocalCopies,
+        error: TransferError,
+    }
+
+    impl CopyStore for UnreadableStore {
+        fn read(&mut self) -> Result<LocalCopies> {
+            Ok(self.copies.clone())
+        }
+        fn unlock(&mut self) {}
+        fn is_in_use(&mut self, _: Position<'_>) -> Result<bool> {
+            Ok(false)
+        }
+        fn write(&mut self, _: Position<'_>, metadata: &CopyMetadata) -> Result<()> {
+            panic!("wrote {metadata:?}")
+        }
+        fn set_aside(&mut self, _: &CopyMetadata) -> Result<()> {
+            panic!("nothing is mounted")
+        }
+        fn mount(&mut self, id: &str, _: &CopyMetadata) -> Result<()> {
+            panic!("mounted {id}")
+        }
+        fn measure(&mut self, _: Position<'_>) -> Result<CopyContents> {
+            Err(self.error.clone())
+        }
+        fn remove(&mut self, _: Position<'_>) -> Result<()> {
+            panic!("removed a copy that it cannot read")
+        }
+        fn random(&mut self) -> u64 {
+            0
+        }
+    }
+
+    #[test]
+    fn a_survey_reports_an_old_copy_whose_files_it_may_not_read() {
+        let old = CopyMetadata { is_outdated: true, ..CopyMetadata::default() };
+        let copies = LocalCopies { set_aside: vec![old], ..LocalCopies::default() };
+        let mut store = UnreadableStore { copies: copies.clone(), error: TransferError::lasting("denied") };
+        assert_eq!(survey(&mut store, &VolumeClaim::default()), Ok(copies));
+        store.error = TransferError::passing("the engine is down");
+        assert_eq!(survey(&mut store, &VolumeClaim::default()), Err(store.error));
+    }
 }

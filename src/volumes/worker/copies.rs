@@ -219,7 +219,9 @@ impl CopyStore for VolumeStore {
     }
 
     fn measure(&mut self, position: Position<'_>) -> Result<CopyContents> {
-        self.needed_place(position, IfMissing::Leave)?.contents(&self.meter)
+        let contents = self.needed_place(position, IfMissing::Leave)?.contents(&self.meter);
+        contents
+            .inspect_err(|error| tracing::warn!(volume = %self.volume.name, %error, "cannot measure a copy"))
     }
 
     fn remove(&mut self, position: Position<'_>) -> Result<()> {
