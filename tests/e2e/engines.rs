@@ -255,6 +255,27 @@ fn builds_and_containers_get_the_proxies_of_the_user() {
     assert_eq!(build_and_run(&project, &[]), "http://proxy.invalid db http://proxy.invalid own db");
 }
 
+#[test]
+fn a_container_keeps_its_files_and_proxies_when_the_users_proxies_change() {
+    let Some(project) = ComposeFolder::new() else { return };
+    let service = project.service("exec sleep 1000", json!({ "init": true }));
+    project.save(&json!({ "services": { "app": service } }));
+    let with_proxy = |proxy: &str, arguments: &[&str]| {
+        let config = json!({ "proxies": { "default": { "httpsProxy": proxy } } });
+        write(&project.path().join("config.json"), &config.to_string());
+        let ran = run(&project, arguments, &[]);
+        assert!(ran.status.success(), "{arguments:?}: {}", text(&ran.stderr));
+        text(&ran.stdout).trim().to_owned()
+    };
+    let show = ["exec", "app", "sh", "-c", "echo $(cat /file) $https_proxy"];
+    with_proxy("http://one.invalid", &["up", "-d"]);
+    with_proxy("http://one.invalid", &["exec", "app", "sh", "-c", "echo kept >/file"]);
+    with_proxy("http://two.invalid", &["restart"]);
+    assert_eq!(with_proxy("http://two.invalid", &show), "kept http://one.invalid");
+    with_proxy("http://two.invalid", &["compose", "up", "-d", "--force-recreate"]);
+    assert_eq!(with_proxy("http://two.invalid", &show), "http://two.invalid");
+}
+
 /// A registry with an image for this kind of processor. The folder gets a configuration with its login.
 fn registry_for(architecture: &str, folder: &Path) -> (Registry, Image) {
     let registry = Registry::start_for(architecture, "me", "secret");

@@ -44,6 +44,8 @@ pub(super) struct ContainerPlan {
     pub(super) others: SharedWithOthers,
     /// The parameters that need a permission of the node's operator, which `policy` checks.
     pub(super) guarded: Vec<Parameter>,
+    /// The entries of the environment that come from the `proxies` in the user's Docker configuration.
+    pub(super) proxy_variables: Vec<String>,
     /// How host paths are mounted.
     pub(super) bind_options: Vec<BindOptions>,
     /// Ports outside of the task's resources, each with the last port of the host if the engine has a choice.

@@ -43,12 +43,20 @@ pub(super) fn name(service: &TaskService, kept: &KeptContainer) -> String {
     kept.name(&service.own.project, &service.own.service, service.container_name.as_deref(), service.number)
 }
 
-/// Completes the plan of a container that outlives its task, and returns its [`digest`]. `None` for other containers.
-pub(super) fn complete(spec: &LaunchSpec, plan: &mut ContainerPlan, chosen: &[Ipv4Addr]) -> Option<String> {
+/// Completes the plan of a container that outlives its task, and returns each [`digest`] that an existing container for it
+/// may have. `None` for other containers.
+pub(super) fn complete(
+    spec: &LaunchSpec,
+    plan: &mut ContainerPlan,
+    chosen: &[Ipv4Addr],
+) -> Option<Vec<String>> {
     let (service, kept) = spec.service.as_ref().zip(spec.kept())?;
     // The hash of the service covers the content of its image. The reference to that content may change without it.
     let image = container_plan::docker_info(spec).ok().map(|docker| docker.image.clone());
-    let digest = digest(plan, image, kept, chosen);
+    // As with Docker, a container keeps the proxies of its creation. Up to mesita 0.3.0, they were part of its digest.
+    let earlier_digest =
+        (!plan.proxy_variables.is_empty()).then(|| digest(plan, image.clone(), kept, chosen));
+    let digest = digest(&without_proxies(plan), image, kept, chosen);
     let own = plan.body.labels.get_or_insert_default();
     own.extend(compose_labels_of(service, kept));
     own.insert(labels::KEPT.to_owned(), digest.clone());
@@ -60,7 +68,15 @@ pub(super) fn complete(spec: &LaunchSpec, plan: &mut ContainerPlan, chosen: &[Ip
         complete_volume(mount, service, kept);
     }
     require_mounted_files(&mut plan.host);
-    Some(digest)
+    Some([digest].into_iter().chain(earlier_digest).collect())
+}
+
+fn without_proxies(plan: &ContainerPlan) -> ContainerPlan {
+    let mut stripped = plan.clone();
+    if let Some(environment) = &mut stripped.body.env {
+        environment.retain(|variable| !plan.proxy_variables.contains(variable));
+    }
+    stripped
 }
 
 /// Gives read-only files, such as secrets and configs, the long form of a mount, as Docker Compose does. With the short form,

@@ -70,8 +70,8 @@ pub(super) struct KeptStart<'a> {
     pub(super) others: Vec<ProjectContainer>,
     /// The addresses in the plan that the agent has chosen.
     pub(super) chosen: Vec<Ipv4Addr>,
-    /// The digest of the plan.
-    pub(super) digest: String,
+    /// The digests of the containers that match the plan.
+    pub(super) digests: Vec<String>,
 }
 
 impl KeptStart<'_> {
@@ -178,7 +178,7 @@ impl KeptStart<'_> {
         // The client of a one-off task is attached to this very container.
         let is_awaited = self.kept.one_off.is_some() && has(CONFIG_HASH, &self.kept.hash);
         self.is_in_place(other)
-            && (has(labels::KEPT, &self.digest) || is_awaited)
+            && (self.digests.iter().any(|digest| has(labels::KEPT, digest)) || is_awaited)
             && has(labels::AGENT, self.task.spec.agent_id.as_str())
             && other.is_of_framework(self.task.spec.framework_id.as_str())
             && !is_set_aside(&other.name, &other.id)

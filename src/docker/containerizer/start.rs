@@ -32,7 +32,8 @@ use super::volume_parameters::move_host_paths;
 use super::volumes::{creation, user_access};
 use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
 use crate::engine::{
-    EngineError, OwnContainer, ReadContainers as _, Refusal, add_proxies, mounts_subpaths, sets_mac_addresses,
+    EngineError, OwnContainer, ReadContainers as _, Refusal, missing_proxies, mounts_subpaths,
+    sets_mac_addresses,
 };
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
@@ -63,7 +64,9 @@ impl Shared {
             LaunchFailure::Start(format!("Failed to create docker run options: {problem}"))
         })?;
         if spec.service.is_some() {
-            add_proxies(plan.body.env.get_or_insert_default());
+            let environment = plan.body.env.get_or_insert_default();
+            plan.proxy_variables = missing_proxies(environment);
+            environment.extend(plan.proxy_variables.iter().cloned());
         }
         let account = spec.user.as_deref().map(users::find).transpose();
         let account = account.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
@@ -136,7 +139,7 @@ impl Shared {
         let acquired = Box::pin(task.acquire_service(binds::data_of(&plan.host))).await;
         let (guard, others) = acquired.map_err(LaunchFailure::prepare)?;
         networks.services.extend(guard);
-        let digest = kept_plan::complete(&spec, &mut plan, &chosen);
+        let digests = kept_plan::complete(&spec, &mut plan, &chosen);
         // These are no part of the digest, so that they replace no container of an earlier version.
         networks.services.extend(forwarded.add_to(&mut plan.host));
         let planned_hosts = plan.host.extra_hosts.clone();
@@ -144,16 +147,16 @@ impl Shared {
         plan.host.restart_policy =
             self.restart_policy(&spec, !links.is_empty()).await.or(plan.host.restart_policy);
         local_ports::include_ipv6(&mut plan);
-        if self.config.sharing >= EngineSharing::WithUser && digest.is_some() {
+        if self.config.sharing >= EngineSharing::WithUser && digests.is_some() {
             Box::pin(local_ports::add(client, &mut plan)).await;
         }
         let unchanged = Box::pin(creation::apply_options(client, &plan.host)).await;
         mounts.forget(&unchanged.map_err(LaunchFailure::start)?);
         let pre_start_lock = self.hooks.lock_pre_start(&spec, &mut permit).await?;
         let running = async {
-            let started = match spec.service.as_ref().zip(spec.kept()).zip(digest) {
-                Some(((service, kept), digest)) => {
-                    let start = KeptStart { task, service, kept, others, chosen, digest };
+            let started = match spec.service.as_ref().zip(spec.kept()).zip(digests) {
+                Some(((service, kept), digests)) => {
+                    let start = KeptStart { task, service, kept, others, chosen, digests };
                     Box::pin(start.run(plan, links, place_lock, &mut permit)).await?
                 }
                 None => Ok(Box::pin(task.run_container(plan, &chosen, &mut permit)).await?),

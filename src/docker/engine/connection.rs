@@ -106,13 +106,12 @@ pub fn proxy_variables() -> BTreeMap<String, String> {
     ConfigFile::read_or_warn(folder_of_user().as_deref()).proxy_variables(&address)
 }
 
-/// Adds the [`proxy_variables`] to the environment of a container (`NAME=value`), except those that it sets itself.
-pub fn add_proxies(environment: &mut Vec<String>) {
-    for (name, value) in proxy_variables() {
-        if !environment.iter().any(|own| own.split('=').next() == Some(&name)) {
-            environment.push(format!("{name}={value}"));
-        }
-    }
+/// The [`proxy_variables`] that the environment of a container (`NAME=value`) does not set itself, in the same form.
+#[must_use]
+pub fn missing_proxies(environment: &[String]) -> Vec<String> {
+    let is_set = |name: &str| environment.iter().any(|own| own.split('=').next() == Some(name));
+    let missing = proxy_variables().into_iter().filter(|(name, _)| !is_set(name));
+    missing.map(|(name, value)| format!("{name}={value}")).collect()
 }
 
 /// Whether the engine is Podman.

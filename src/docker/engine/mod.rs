@@ -51,8 +51,8 @@ mod whole_archive;
 mod whole_images;
 
 pub use connection::{
-    Engine, add_proxies, address, explain, find_image, has_named_contexts, is_absent, is_conflict, is_podman,
-    mounts_subpaths, proxy_variables, sets_mac_addresses, unconnected_client,
+    Engine, address, explain, find_image, has_named_contexts, is_absent, is_conflict, is_podman,
+    missing_proxies, mounts_subpaths, proxy_variables, sets_mac_addresses, unconnected_client,
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use descriptions::ImageDescriptions;
