@@ -19,6 +19,8 @@ use crate::tls_client::{Connector, ServerStream, connector, tcp};
 
 /// Time after which [`dial`] also tries a direct connection if the proxy has not responded.
 const PROXY_HEAD_START: Duration = Duration::from_secs(2);
+/// How long [`dial`] tries a direct connection after the proxy has failed. A firewall may drop it silently.
+const DIRECT_FALLBACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error of a socket, of TLS, of a proxy or of HTTP.
 pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
@@ -153,7 +155,11 @@ where
         Ok(stream) => return Ok(stream),
         Err(error) => format!("cannot connect to {}: {error}", route(url, Some(&proxy))),
     };
-    direct().await.map_err(|_| io::Error::other(problem).into())
+    match tokio::time::timeout(DIRECT_FALLBACK_TIMEOUT, direct()).await {
+        Ok(Ok(stream)) => Ok(stream),
+        // Most networks with a proxy block direct connections, so the proxy's error is the useful one.
+        Ok(Err(_)) | Err(_) => Err(io::Error::other(problem).into()),
+    }
 }
 
 /// Whether the host of a URL is this machine. A proxy would connect to its own loopback address instead.
