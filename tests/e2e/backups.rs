@@ -198,7 +198,11 @@ fn only_a_whole_archive_with_its_key_replaces_the_data() {
     shop.refuses("volume restore DATA --yes --from download", "none of the cluster's keys can decrypt");
     assert_eq!([shop.text("customers"), shop.text("starts")], ["Grace Hopper", "start\n"]);
     set_secret(&shop.node, "backup-recovery-key", &fs::read_to_string(here("recovery.key")).expect("read"));
-    shop.run("volume restore DATA --yes --from download");
+    let said = shop.run("volume restore DATA --yes --from download");
+    assert!(
+        said.contains("continues if you interrupt this command; to stop it, run `mesita volume cancel "),
+        "{said}"
+    );
     assert_eq!(shop.text("customers"), "Ada Lovelace");
 }
 

@@ -214,7 +214,9 @@ async fn bring_data(
         only: planned.volumes.len() == 1,
         refuses_other_volume: true,
     };
-    await_data(operations.begin(&request, false).await?, operations, printer).await
+    let transfer = operations.begin(&request, false).await?;
+    transfers::note_how_to_cancel(&transfer, printer);
+    await_data(transfer, operations, printer).await
 }
 
 /// Waits until the data of a restore is in place, or the restore has failed.

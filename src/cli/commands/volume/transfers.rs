@@ -83,6 +83,9 @@ pub(super) async fn run(
     if start.detach {
         return Ok(joint_report(&transfer, &joint));
     }
+    if transfer.replaces_data() {
+        note_how_to_cancel(&transfer, printer);
+    }
     let ended = follow(transfer.number, operations, printer).await?;
     warn(&ended.warnings, &warnings);
     if matches!(ended.purpose, Purpose::Backup { .. }) {
@@ -197,6 +200,14 @@ pub(super) async fn follow(number: u64, operations: &OperationClient, printer: P
         (_, Some(problem)) => Err(ClientError::new(format!("{transfer} failed: {problem}"))),
         (_, None) => Err(ClientError::new(format!("{transfer} was canceled"))),
     }
+}
+
+/// The cluster runs a transfer, so it would still replace the data long after the user has interrupted the command.
+pub(super) fn note_how_to_cancel(transfer: &Transfer, printer: Printer) {
+    printer.note(&format!(
+        "{transfer} continues if you interrupt this command; to stop it, run `mesita volume cancel {}`",
+        transfer.number
+    ));
 }
 
 /// What a transfer does now. Without `has_bar`, the text changes only in large steps, because each becomes a line.
