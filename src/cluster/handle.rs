@@ -266,7 +266,10 @@ impl Drop for Cluster {
         }
         let Some(hosts) = self.hosts.as_ref().filter(|_| !is_shut_down) else { return };
         if let Err(crashes) = hosts.report_crashes() {
-            self.is_kept.store(self.keeps_on_failure, Ordering::Release);
+            if self.keeps_on_failure {
+                self.is_kept.store(true, Ordering::Release);
+                eprintln!("the cluster's files were kept in {}", self.root.display());
+            }
             panic!("{crashes}");
         }
         if hosts.has_had_nemesis() {

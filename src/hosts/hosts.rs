@@ -206,7 +206,9 @@ impl Hosts {
     /// Fails if a replica has exited unexpectedly, and no call has told the test. The cluster calls this when it stops.
     #[doc(hidden)]
     pub fn report_crashes(&self) -> Result<(), HostError> {
-        self.0.report_crashes(&self.0.replicas())
+        let replicas = self.0.replicas();
+        replicas.iter().for_each(|replica| replica.await_cleanup());
+        self.0.report_crashes(&replicas)
     }
 
     /// Whether a nemesis has been started on these hosts.

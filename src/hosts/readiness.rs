@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::core::addresses;
 use crate::error::HostError;
 use crate::replica::{Intent, Phase, Replica, Run};
-use crate::shared::{Shared, crash_of, lock};
+use crate::shared::{Shared, crash_of};
 
 /// The first pause between checks. It doubles up to the maximum, so that slow programs are not flooded with requests.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -106,7 +106,9 @@ async fn check_until_ready(
             }
         }
         // A replica may have exited while a later one was checked.
-        if replicas.iter().zip(&runs).all(|(replica, run)| replica.run().phase == run.phase) {
+        let is_same =
+            |now: Run, before: &Run| (now.phase, now.has_exited) == (before.phase, before.has_exited);
+        if replicas.iter().zip(&runs).all(|(replica, run)| is_same(replica.run(), run)) {
             return Ok(());
         }
     }
@@ -143,7 +145,11 @@ async fn check(shared: &Shared, replica: &Replica, run: Run) -> Result<(), Pendi
     }
     let host = shared.running_host(definition.host).map_err(Pending::Host)?;
     let is_exiting = run.allowed_exit.is_some_and(|allowed| allowed.predicts_exit(shared.history.now()));
-    if is_exiting || run.intent != Intent::Run || !matches!(run.phase, Phase::Running { .. }) {
+    if is_exiting
+        || run.has_exited
+        || run.intent != Intent::Run
+        || !matches!(run.phase, Phase::Running { .. })
+    {
         return Err(Pending::Exiting);
     }
     if run.is_paused {
@@ -162,10 +168,8 @@ async fn check(shared: &Shared, replica: &Replica, run: Run) -> Result<(), Pendi
                 status => Err(Pending::Status(path.clone(), status)),
             }
         }
-        Readiness::Log(text) => {
-            let is_logged = lock(&replica.log).after(run.log_start).any(|line| line.text.contains(text));
-            if is_logged { Ok(()) } else { Err(Pending::NotLogged(text.clone())) }
-        }
+        Readiness::Log(_) if replica.has_logged_ready_text(run) => Ok(()),
+        Readiness::Log(text) => Err(Pending::NotLogged(text.clone())),
         Readiness::Command(words) => {
             let command = definition.invocation.with_words(words.clone());
             let output = command.output(&host).await.map_err(Pending::CommandNotRun)?;

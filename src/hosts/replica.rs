@@ -53,6 +53,10 @@ pub(crate) struct Replica {
     last_descendants: Mutex<Vec<Process>>,
     /// The exit code of a crash that the test has not been told about. It is kept even if the replica restarts.
     unreported_crash: Mutex<Option<i32>>,
+    /// Locked from the exit of the main process until that exit is recorded.
+    cleanup: Mutex<()>,
+    /// The position of the last line with the text that makes the replica ready. The log may have dropped that line.
+    ready_line: Mutex<Option<LogMark>>,
 }
 
 /// The current or last run of a replica.
@@ -62,6 +66,8 @@ pub(crate) struct Run {
     pub(crate) intent: Intent,
     pub(crate) allowed_exit: Option<AllowedExit>,
     pub(crate) is_paused: bool,
+    /// Whether the main process has exited. The phase changes only once its children have ended too.
+    pub(crate) has_exited: bool,
     pub(crate) started: Mono,
     pub(crate) log_start: LogMark,
 }
@@ -100,6 +106,8 @@ impl Replica {
             run: Mutex::default(),
             last_descendants: Mutex::default(),
             unreported_crash: Mutex::default(),
+            cleanup: Mutex::default(),
+            ready_line: Mutex::default(),
         }
     }
 
@@ -203,7 +211,11 @@ impl Replica {
             {
                 let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(&line)).into_owned();
                 let mut log = lock(&replica.log);
-                log.push(history.line(text));
+                let entry = history.line(text);
+                if matches!(&replica.definition.readiness, Readiness::Log(wanted) if entry.text.contains(wanted)) {
+                    *lock(&replica.ready_line) = Some(entry.position);
+                }
+                log.push(entry);
                 line.clear();
             }
         })?;
@@ -213,6 +225,7 @@ impl Replica {
     fn await_exit(&self, mut child: Child, output_ended: &mpsc::Receiver<()>, history: &History) {
         // The status is lost only if other code in the test process has reaped the child.
         let code = child.wait().map_or(u8::MAX, ended::exit_code).into();
+        let _cleanup = lock(&self.cleanup);
         // The cleanup below takes time, during which the test may stop a replica that has already crashed.
         let is_crash = self.classify_exit(code, history.now());
         let group = child.id().cast_signed();
@@ -237,6 +250,7 @@ impl Replica {
     /// Attributes an exit to a fault, if one explains it. Returns whether it is a crash.
     fn classify_exit(&self, code: i32, now: Mono) -> bool {
         let mut run = lock(&self.run);
+        run.has_exited = true;
         let has_completed = code == 0 && self.definition.may_complete;
         match run.allowed_exit.filter(|allowed| allowed.explains_exit(code, now)) {
             _ if run.intent != Intent::Run => return is_fatal(code),
@@ -245,6 +259,16 @@ impl Replica {
             None => return true,
         }
         false
+    }
+
+    /// Blocks while an exit of the main process has not been recorded yet.
+    pub(crate) fn await_cleanup(&self) {
+        drop(lock(&self.cleanup));
+    }
+
+    /// Whether a run has logged the text that makes the replica ready.
+    pub(crate) fn has_logged_ready_text(&self, run: Run) -> bool {
+        lock(&self.ready_line).is_some_and(|position| position >= run.log_start)
     }
 
     /// Returns the exit code of a crash that the test has not been told about, and marks it as reported.

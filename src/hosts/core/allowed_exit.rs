@@ -9,10 +9,12 @@ use nix::libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV};
 pub(crate) const REACTION_TIME: Duration = Duration::from_secs(10);
 /// Shells add this to the number of the signal that terminated a process.
 const SIGNAL_EXIT_BASE: i32 = 128;
+/// The exit code of a Rust program that has panicked.
+const RUST_PANIC: i32 = 101;
 
-/// Whether an exit code stands for a signal with which the system or the program itself reports a bug.
+/// Whether an exit code is one with which the system or the program itself reports a bug.
 pub(crate) fn is_fatal(code: i32) -> bool {
-    [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV].contains(&(code - SIGNAL_EXIT_BASE))
+    code == RUST_PANIC || [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV].contains(&(code - SIGNAL_EXIT_BASE))
 }
 
 /// Why an exit would not be a crash.
@@ -32,8 +34,10 @@ impl AllowedExit {
                 self.predicts_exit(now) && !is_fatal(code) || code == 0 || code == SIGNAL_EXIT_BASE + number
             }
             Self::FullDisk { freed } => {
-                // Databases abort on purpose if they cannot write, and a write to a mapped file causes SIGBUS.
-                let is_plausible = !is_fatal(code) || [SIGABRT, SIGBUS].contains(&(code - SIGNAL_EXIT_BASE));
+                // Databases abort or panic on purpose if they cannot write, and a write to a mapped file causes SIGBUS.
+                let is_plausible = !is_fatal(code)
+                    || code == RUST_PANIC
+                    || [SIGABRT, SIGBUS].contains(&(code - SIGNAL_EXIT_BASE));
                 is_plausible && freed.is_none_or(|freed| now.since(freed) < REACTION_TIME)
             }
         }
@@ -55,7 +59,9 @@ mod tests {
         let late = sent.after(REACTION_TIME);
         let term = AllowedExit::Signal { number: 15, sent };
         assert!(term.predicts_exit(sent) && term.explains_exit(2, sent));
-        assert!(!term.predicts_exit(late) && !term.explains_exit(134, sent));
+        assert!(
+            !term.predicts_exit(late) && !term.explains_exit(134, sent) && !term.explains_exit(101, sent)
+        );
         assert_eq!([0, 143, 1, 139].map(|code| term.explains_exit(code, late)), [true, true, false, false]);
     }
 
@@ -67,6 +73,9 @@ mod tests {
         let freed = AllowedExit::FullDisk { freed: Some(start) };
         assert!(freed.explains_exit(1, start) && !freed.explains_exit(1, late));
         assert!(!freed.predicts_exit(start));
-        assert_eq!([134, 135, 139].map(|code| freed.explains_exit(code, start)), [true, true, false]);
+        assert_eq!(
+            [101, 134, 135, 139].map(|code| freed.explains_exit(code, start)),
+            [true, true, true, false]
+        );
     }
 }

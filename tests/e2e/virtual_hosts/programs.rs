@@ -144,6 +144,35 @@ fn a_restart_reports_a_crash_once_unless_the_test_has_seen_it() {
 }
 
 #[test]
+fn a_crash_is_reported_even_while_a_child_of_the_program_is_still_running() {
+    for ends_with_wait in [true, false] {
+        let Some(lab) = Lab::new() else { return };
+        // The child keeps the output open.
+        let script =
+            "setsid sleep 1000 & echo $$ >pid; trap 'exit 7' USR1; echo up; while true; do sleep 0.05; done";
+        let app = lab.run(shell("app", script).ready_log("up")).unwrap();
+        let pid = String::from_utf8(app.read_file("pid").unwrap()).unwrap();
+        app.signal("USR1").unwrap();
+        wait_for("the exit", || (!std::path::Path::new("/proc").join(pid.trim()).exists()).then_some(()));
+        let error = match ends_with_wait {
+            true => problem(lab.wait_healthy(DEADLINE)),
+            false => lab.cluster.shutdown().unwrap_err().to_string(),
+        };
+        assert!(error.starts_with(CRASHED), "{error}");
+    }
+}
+
+#[test]
+fn a_program_stays_ready_after_the_log_has_dropped_its_ready_line() {
+    let Some(lab) = Lab::new() else { return };
+    let script = "echo up; head -c 70000000 /dev/zero; echo; touch written; exec sleep 1000";
+    let app = lab.run(shell("app", script).ready_log("up")).unwrap();
+    wait_for("the output", || app.read_file("written").ok());
+    assert!(app.logs().is_err(), "the log has dropped its first lines");
+    app.wait_healthy(DEADLINE).unwrap();
+}
+
+#[test]
 fn an_unnoticed_crash_fails_the_shutdown_or_the_drop_of_the_cluster() {
     let Some(lab) = Lab::new() else { return };
     crash(&lab, &run_fragile(&lab));
