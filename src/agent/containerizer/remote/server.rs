@@ -9,6 +9,7 @@ use hyper::body::Bytes;
 use mesita_api::interfaces::sessions::SessionStream;
 use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::frames::{
@@ -84,6 +85,7 @@ async fn make(
         Call::Exec(command) => {
             let Session { input: to_command, mut output, control } =
                 task.exec(command).await?.ending_with_output();
+            let to_command = CommandInput::new(to_command, Arc::clone(&control));
             let control = running.get_or_init(|| control);
             client.send(Message::Started).await?;
             let printing = async {
@@ -98,14 +100,14 @@ async fn make(
             };
             return tokio::select! {
                 outcome = printing => outcome,
-                Err(error) = pass_input(input, to_command) => Err(error),
+                Err(error) = to_command.pass(input) => Err(error),
             };
         }
         Call::ExecDetached(command) => task.exec_detached(command).await?,
         Call::AttachInput => {
-            let to_task = task.attach_input().await.map_err(failed)?;
+            let mut to_task = task.attach_input().await.map_err(failed)?;
             client.send(Message::Started).await?;
-            pass_input(input, to_task).await?;
+            pass_input(input, &mut to_task).await?;
         }
         Call::ResizeTerminal(size) => task.resize_terminal(size).await.map_err(failed)?,
         Call::Processes => return task.processes().await.map(Reply::Processes).map_err(failed),
@@ -127,8 +129,44 @@ async fn make(
     Ok(Reply::Done)
 }
 
+/// The input of a command. If the client disconnects, it stays open until the command has been killed. Otherwise the
+/// command would see a regular end, and could commit the part of the data that it has received.
+pub(super) struct CommandInput {
+    /// `None` after the regular end.
+    writer: Option<InputWriter>,
+    command: Arc<dyn SessionControl>,
+    runtime: Handle,
+}
+
+impl CommandInput {
+    pub(super) fn new(writer: InputWriter, command: Arc<dyn SessionControl>) -> Self {
+        Self { writer: Some(writer), command, runtime: Handle::current() }
+    }
+
+    pub(super) async fn pass(mut self, input: Archive) -> Result<(), ExecError> {
+        if let Some(writer) = &mut self.writer {
+            pass_input(input, writer).await?;
+        }
+        self.writer = None;
+        Ok(())
+    }
+}
+
+impl Drop for CommandInput {
+    fn drop(&mut self) {
+        let Some(writer) = self.writer.take() else { return };
+        let command = Arc::clone(&self.command);
+        self.runtime.spawn(async move {
+            if let Err(problem) = command.exit_code().await {
+                tracing::debug!(%problem, "cannot wait for a command whose client has disconnected");
+            }
+            drop(writer);
+        });
+    }
+}
+
 /// Passes input to a program, and closes it at its end. What the program no longer reads is dropped.
-async fn pass_input(mut input: Archive, mut program: InputWriter) -> Result<(), ExecError> {
+async fn pass_input(mut input: Archive, program: &mut InputWriter) -> Result<(), ExecError> {
     let mut is_open = true;
     while let Some(piece) = input.next().await {
         let piece = piece.map_err(broken)?;

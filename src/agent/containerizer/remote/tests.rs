@@ -3,14 +3,15 @@
 use std::process::{Child, Command};
 
 use async_trait::async_trait;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use hyper::body::Bytes;
 use mesita_api::interfaces::sessions::SessionStream;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::frames::{INPUT_BYTES, INPUT_WINDOW};
+use super::server::CommandInput;
 use super::{Connector, Grant, RemoteTask, TaskFinder, serve};
 use crate::containerizer::{ExecCommand, ExecError, Output, RunningTask, TaskLocation, TaskProcesses, pack};
 
@@ -90,6 +91,22 @@ async fn output_that_is_cut_off_ends_with_an_error() {
         "{output:?}"
     );
     assert!(session.control.exit_code().await.is_err());
+}
+
+#[tokio::test]
+async fn a_command_sees_no_end_of_input_when_its_client_disconnects() {
+    let (_task, remote) = start(usize::MAX);
+    let session = remote.exec(shell("exec sleep 1000")).await.expect("started");
+    let (writer, mut reader) = tokio::io::duplex(64);
+    let input = CommandInput::new(Box::pin(writer), session.control.clone());
+    let broken = stream::iter([Ok(Bytes::from_static(b"row")), Err(std::io::Error::other("disconnected"))]);
+    input.pass(broken.boxed()).await.expect_err("it is incomplete");
+    assert_eq!(reader.read(&mut [0; 64]).await.expect("read"), 3);
+    assert!(reader.read(&mut [0]).now_or_never().is_none(), "the input is still open");
+
+    session.control.signal(Signal::SIGKILL).await.expect("sent");
+    assert_eq!(session.output.count().await, 0);
+    assert_eq!(reader.read(&mut [0]).await.expect("read"), 0);
 }
 
 #[tokio::test]
