@@ -53,6 +53,14 @@ impl Ended {
         if in_message.is_some_and(|found| found.is_whole_message) {
             return (exit, None);
         }
+        if matches!(self.state, TaskState::TaskUnreachable | TaskState::TaskLost | TaskState::TaskUnknown) {
+            let note = format!(
+                "lost contact with the task, which may still be running and may complete its work ({}: {})",
+                self.state.as_str_name(),
+                self.message
+            );
+            return (exit, Some(note));
+        }
         (exit, Some(format!("the task terminated with state {}: {}", self.state.as_str_name(), self.message)))
     }
 }
@@ -131,6 +139,14 @@ mod tests {
             "Memory limit exceeded: Container exited with status 137; increase the task's memory limit";
         assert_eq!(exit(TaskState::TaskFailed, no_memory), Exit::Command(137));
         assert_eq!(exit(TaskState::TaskLost, "the agent is gone"), Exit::RunFailed);
+    }
+
+    #[test]
+    fn an_unreachable_task_is_not_reported_as_terminated() {
+        let note =
+            |state| Ended { state, message: "why".to_owned(), failure_code: None }.exit().1.expect("a note");
+        assert!(note(TaskState::TaskUnreachable).contains("may still be running"));
+        assert!(note(TaskState::TaskGone).contains("terminated"));
     }
 
     #[test]

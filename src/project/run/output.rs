@@ -312,7 +312,7 @@ impl StreamReader {
 
     fn incomplete(&self, problem: &str) -> ClientError {
         ClientError::new(format!("the task's {} is incomplete: {problem}", self.stream.name()))
-            .hint("discard the output and run the command again")
+            .hint("discard the output; the task may have done its work anyway, so check that before you run it again")
     }
 }
 
