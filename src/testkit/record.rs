@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bollard::query_parameters::{ListNetworksOptionsBuilder, ListVolumesOptionsBuilder};
 use mesita_agent::containerizer::Leftovers;
@@ -23,6 +24,7 @@ use mesita_project::containers::{ProjectContainers, engine_error};
 use mesita_project::generated_files::GeneratedFiles;
 use mesita_project::volumes::remove_from_engine;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::error::ProjectError;
 use super::remote::remove_containers;
@@ -30,6 +32,10 @@ use super::{ci_container, volume_archive};
 
 /// The file with the [`ProjectRecord`], in the directory of a project.
 const RECORD_FILE: &str = "project.json";
+/// How long the network of a project may stay in use after its containers have been removed.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(15);
+/// Interval between attempts to remove it.
+const NETWORK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What is needed to remove the project of a test.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -159,10 +165,23 @@ async fn remove_from(engine: &ProjectContainers) -> Result<(), ProjectError> {
             .map_err(engine_error)?;
     remove_from_engine(&Vec::from_iter(volumes.volumes.into_iter().flatten().map(|one| one.name))).await?;
     for id in networks.into_iter().filter_map(|network| network.id) {
-        remove_network(client, &id).await.map_err(ProjectError::of_request)?;
+        remove_network_when_unused(engine, &id).await?;
     }
     // This goes last, so that the next test finds what a failure has left.
     remove_from_engine(&[ci_container::marker_name(&engine.project)]).await?;
+    Ok(())
+}
+
+/// An agent that has just returned from a fault may still be creating or removing a container in the network.
+async fn remove_network_when_unused(engine: &ProjectContainers, id: &str) -> Result<(), ProjectError> {
+    let deadline = Instant::now() + NETWORK_TIMEOUT;
+    while let Err(error) = remove_network(&engine.client, id).await {
+        if Instant::now() >= deadline {
+            return Err(ProjectError::of_request(error));
+        }
+        tokio::time::sleep(NETWORK_RETRY_INTERVAL).await;
+        remove_containers(engine, |_| true).await?;
+    }
     Ok(())
 }
 
