@@ -127,6 +127,8 @@ pub trait ReleasesView: ClusterView {
     fn surroundings(&self, old: &AppSpec, new: &AppSpec, apps: &Apps) -> Surroundings;
     /// Whether the running services leave too little quota for one more instance of each of these definitions.
     fn lacks_quota(&self, additional: &[&AppSpec]) -> bool;
+    /// The same, once the instances of the apps with these IDs have stopped.
+    fn lacks_quota_without(&self, additional: &[&AppSpec], stopped: &BTreeSet<String>) -> bool;
 }
 
 /// Adds where instances can be placed.

@@ -135,7 +135,8 @@ impl ReleaseDraft<'_> {
             let count = app.instances().saturating_sub(self.view.live_instances(app.id()).count());
             missing.extend(std::iter::repeat_n(app.as_ref(), count));
         }
-        if self.view.lacks_quota(&missing) {
+        // If the new instances exceed the quota anyway, the old service must keep serving.
+        if self.view.lacks_quota(&missing) && !self.view.lacks_quota_without(&missing, &self.order.removed) {
             return Some("the quota is too low for both".to_owned());
         }
         if self.has_room_for(&missing) { None } else { Some("no node has room for both".to_owned()) }

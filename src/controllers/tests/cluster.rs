@@ -172,6 +172,9 @@ impl ReleasesView for Cluster {
     fn lacks_quota(&self, _: &[&AppSpec]) -> bool {
         false
     }
+    fn lacks_quota_without(&self, _: &[&AppSpec], _: &BTreeSet<String>) -> bool {
+        false
+    }
 }
 
 impl PlacementView for Cluster {

@@ -1,6 +1,7 @@
 //! Determines which quota is blocking an app. The master enforces quota through its offers. The framework enforces it
 //! only for the default reservations of Compose services, which the master does not always see.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::quota::describe;
@@ -85,9 +86,15 @@ impl Services {
 
     /// Whether the running services leave too little quota for one more instance of each of these definitions.
     pub(super) fn lacks_quota(&self, additional: &[&AppSpec]) -> bool {
+        self.lacks_quota_without(additional, &BTreeSet::new())
+    }
+
+    /// The same, once the instances of the apps with these IDs have stopped.
+    pub(super) fn lacks_quota_without(&self, additional: &[&AppSpec], stopped: &BTreeSet<String>) -> bool {
         additional.iter().enumerate().any(|(position, app)| {
+            let staying = self.all_statuses().filter(|status| !stopped.contains(&status.instance.app_id));
             let earlier = additional[..position].iter().copied();
-            self.exceeded_limit(app, running(self.all_statuses()).chain(earlier)).is_some()
+            self.exceeded_limit(app, running(staying).chain(earlier)).is_some()
         })
     }
 

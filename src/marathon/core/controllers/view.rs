@@ -180,6 +180,10 @@ impl ReleasesView for Services {
     fn lacks_quota(&self, additional: &[&AppSpec]) -> bool {
         self.lacks_quota(additional)
     }
+
+    fn lacks_quota_without(&self, additional: &[&AppSpec], stopped: &BTreeSet<String>) -> bool {
+        self.lacks_quota_without(additional, stopped)
+    }
 }
 
 impl PlacementView for Services {

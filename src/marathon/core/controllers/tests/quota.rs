@@ -118,7 +118,7 @@ fn an_update_stops_only_one_leaving_instance_if_another_framework_has_filled_the
 
 #[test]
 fn a_rename_stops_the_old_service_first_unless_the_quota_has_room_for_all_new_instances() {
-    for (mem, stops_first) in [(800, true), (1_200, true), (1_600, false)] {
+    for (mem, stops_first) in [(400, false), (800, true), (1_200, true), (1_600, false)] {
         let mut script = with_limit(&["a", "b", "c"], mem);
         let warnings = script.release(&deploy_only(&[two_of("front", &[])])).warnings.concat();
         assert_eq!(warnings.contains("the quota is too low for both"), stops_first, "{mem}: {warnings}");
