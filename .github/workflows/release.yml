@@ -1,4 +1,4 @@
-# Builds and checks the packages of a tag such as v0.3.0, and attaches them to its release.
+# Builds and checks the packages of a tag such as v0.4.0, and attaches them to its release.
 name: Release
 
 on:
