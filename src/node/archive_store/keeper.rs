@@ -9,12 +9,12 @@ use mesita_api::archives::ArchiveId;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock as _;
-use mesita_registry::core::Change;
 use mesita_registry::run::Registry;
-use mesita_state::{Command, ImageChange, ImagesInUse};
+use mesita_state::ImagesInUse;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::masters::Masters;
+use super::records::ImageRecords;
 use super::transfers::Archives;
 
 /// Interval between checks which archives this master needs.
@@ -30,6 +30,8 @@ const UNNEEDED_RETENTION: Duration = Duration::from_secs(3_600);
 /// Copies and removes archives in the background.
 pub(crate) struct ArchiveKeeper {
     archives: Arc<Archives>,
+    /// `None` on a node without a master.
+    images: Option<ImageRecords>,
     clock: SystemClock,
 }
 
@@ -46,8 +48,8 @@ struct KeeperProgress {
 
 impl ArchiveKeeper {
     /// Keeps these archives in order.
-    pub(crate) fn new(archives: Arc<Archives>) -> Self {
-        Self { archives, clock: SystemClock::new() }
+    pub(crate) fn new(archives: Arc<Archives>, images: Option<ImageRecords>) -> Self {
+        Self { archives, images, clock: SystemClock::new() }
     }
 
     /// Works until the caller drops the future.
@@ -78,8 +80,10 @@ impl ArchiveKeeper {
         let applied = *registry.watch().borrow();
         if progress.considered != Some(applied) || is_cleanup {
             progress.considered = Some(applied);
-            if registry.is_leader() {
-                self.forget_images(registry, &mut progress.images).await;
+            if let Some(images) = self.images.as_ref().filter(|_| registry.is_leader())
+                && let Err(problem) = images.remove_unused(self.clock.now().wall, &mut progress.images).await
+            {
+                tracing::debug!(%problem, "cannot remove unused images; will retry");
             }
             let needed = registry.view().service().needed_archives();
             if let Err(problem) = self.archives.store.remove_dropped(&progress.needed - &needed).await {
@@ -110,18 +114,5 @@ impl ArchiveKeeper {
             }
         }
         has_all
-    }
-
-    /// Removes the images that neither an app nor a user needs from the registry.
-    async fn forget_images(&self, registry: &Registry, seen: &mut ImagesInUse) {
-        let now = self.clock.now().wall;
-        let names = registry.view().service().unused_images(now, seen);
-        if names.is_empty() {
-            return;
-        }
-        let change = Change::Service(Command::Images(ImageChange::Remove { names }));
-        if let Err(problem) = registry.record(change, now).await {
-            tracing::debug!(%problem, "cannot remove unused images; will retry");
-        }
     }
 }

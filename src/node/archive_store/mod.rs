@@ -17,17 +17,19 @@
 //!    `docker::containerizer::archives::unpack_mounted_files` unpacks them into the sandbox.
 //!
 //! Nodes always fetch from masters, so no other node needs to keep the archives. When an image is no longer used by any
-//! app, `keeper::forget_images` removes it from the registry, and each node removes the archive from its disk
+//! app, `records::remove_unused` removes it from the registry, and each node removes the archive from its disk
 //! (`store::remove_dropped`). Archives that no app has ever used are removed after an hour (`store::remove_unneeded`).
 
 mod keeper;
 mod masters;
+mod records;
 mod store;
 mod transfers;
 mod uploads;
 
 pub(crate) use keeper::ArchiveKeeper;
 pub(crate) use masters::Masters;
+pub(crate) use records::ImageRecords;
 pub(crate) use store::Store;
 pub use store::identify;
 pub(crate) use transfers::Archives;

@@ -18,16 +18,18 @@ use mesita_base::id::NodeId;
 use mesita_base::time::{Clock as _, Timestamp};
 use mesita_messages::architectures::Processor;
 use mesita_messages::images::{ImageRecord, LayersApi};
-use mesita_registry::core::{COMPLETES_SERVICES, Change, SHARES_LAYERS, Standing, State};
+use mesita_registry::core::{COMPLETES_SERVICES, SHARES_LAYERS, Standing, State};
 use mesita_registry::run::{RecordError, Registry};
-use mesita_state::{Command, ImageChange, MAX_IMAGES, StoredImage};
+use mesita_state::{ImageChange, MAX_IMAGES, StoredImage};
 
+use super::records::ImageRecords;
 use super::store::{Store, StoreError};
 
 /// Takes archives from clients.
 pub(crate) struct ArchiveUploads {
     pub(crate) store: Store,
     pub(crate) registry: Registry,
+    pub(crate) images: ImageRecords,
     pub(crate) refuses_host_paths: bool,
     pub(crate) clock: Arc<SystemClock>,
     #[cfg(feature = "docker")]
@@ -36,8 +38,7 @@ pub(crate) struct ArchiveUploads {
 
 impl ArchiveUploads {
     async fn record(&self, change: ImageChange) -> Result<(), ApiError> {
-        let change = Change::Service(Command::Images(change));
-        self.registry.record(change, self.clock.now().wall).await.map_err(|error| match error {
+        self.images.change(change, self.clock.now().wall).await.map_err(|error| match error {
             RecordError::Refused(reason) => ApiError::Conflict(reason.to_string()),
             RecordError::Lost(error) => ApiError::Unavailable(error.to_string()),
         })
@@ -209,7 +210,8 @@ fn refused(error: StoreError) -> ApiError {
 #[cfg(test)]
 mod tests {
     use mesita_api::v1;
-    use mesita_registry::core::Command as RegistryCommand;
+    use mesita_registry::core::{Change, Command as RegistryCommand};
+    use mesita_state::Command;
 
     use super::*;
 
