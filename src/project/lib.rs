@@ -17,6 +17,7 @@ mod compose_rules;
 pub mod containers;
 pub mod deploy_queue;
 pub mod deployments;
+mod digest;
 pub mod down;
 #[cfg(test)]
 mod fixtures_tests;
@@ -43,6 +44,7 @@ mod shared_data;
 pub mod shipment;
 pub mod sources;
 pub mod start;
+pub mod test_images;
 pub mod volume_origin;
 pub mod volumes;
 pub mod watch;

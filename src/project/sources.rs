@@ -458,7 +458,8 @@ fn folder_as_file(folder: &Path) -> ClientError {
 
 /// Whether a file has Marathon definitions, judged by its keys. A file that cannot be read counts as a compose file,
 /// unless it ends with `.json`.
-fn is_marathon(path: &Path) -> bool {
+#[must_use]
+pub fn is_marathon(path: &Path) -> bool {
     let is_json = path.extension().is_some_and(|extension| extension == "json");
     let Ok(text) = app_files::text_of(path) else { return is_json };
     let Ok(document) = read_document(path, &text) else { return is_json };

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use mesita_client::cluster::target::Target;
 use mesita_compose::reader::model::PullPolicy;
+use mesita_project::test_images::TestImages;
 use serde::{Deserialize, Serialize};
 
 use super::addresses::PublishedPorts;
@@ -144,7 +145,7 @@ impl ExploredProject {
         let observed = self.addresses.into_iter().map(|(service, port, address)| ((service, port), address));
         let mut deployment = Deployment::new(remote, definitions, Arc::clone(&cluster.reporter), &ownership);
         deployment.observed = observed.collect();
-        Ok(Project::new(deployment, ownership, Vec::new()))
+        Ok(Project::new(deployment, ownership, TestImages::default(), Vec::new()))
     }
 }
 

@@ -20,12 +20,12 @@
 
 mod addresses;
 mod attached;
-mod base_images;
 pub mod checkpoint;
 mod ci_container;
 mod command;
 mod definitions;
 mod deployment;
+mod environment;
 mod error;
 pub mod explore;
 mod faults;
@@ -54,11 +54,12 @@ mod volume_archive;
 pub use addresses::{address_variable, if_published};
 pub use command::{Command, Output};
 pub use definitions::isolate_like_parent;
+pub use environment::{Variables, file_variables, project_variables};
 pub use error::ProjectError;
 pub use faults::{Link, Outage, lose_agent};
 pub use jobs::jobs_in_files;
 pub use logs::LogMark;
-pub use mesita_project::running_test::{ISOLATED_PROJECT_VARIABLE, is_isolated_project};
+pub use mesita_project::running_test::is_isolated_project;
 pub use options::ProjectOptions;
 pub use project::{Checkpoint, Project};
 pub use record::remove_abandoned_projects;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::services::replica_sets::ReplicaSets;
-use mesita_compose::reader::{FileError, Files, Loaded, Request};
+use mesita_compose::reader::{FILE_NAMES, FileError, Files, Loaded, OVERRIDE_NAMES, Request};
 use mesita_project::selection::select;
 use serde_json::{Value, json};
 
@@ -14,15 +14,6 @@ use super::error::ProjectError;
 
 /// How long an operation may take unless the test says otherwise. A database may need a minute on a busy machine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The names of the compose file in a folder. The first one that exists is used.
-const MAIN_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
-/// The same for the file that overrides it.
-const OVERRIDE_FILES: [&str; 4] = [
-    "compose.override.yml",
-    "compose.override.yaml",
-    "docker-compose.override.yml",
-    "docker-compose.override.yaml",
-];
 
 /// A project's Compose files, and the changes that a test makes to them. A path can be converted into `ProjectOptions`.
 #[derive(Clone, Debug)]
@@ -216,14 +207,14 @@ fn compose_files(path: &Path) -> Result<Vec<PathBuf>, ProjectError> {
         return Ok(vec![path.to_owned()]);
     }
     let find = |names: &[&str]| names.iter().map(|name| path.join(name)).find(|file| file.exists());
-    let Some(main) = find(&MAIN_FILES) else {
+    let Some(main) = find(&FILE_NAMES) else {
         return Err(ProjectError::Definition(format!(
             "no compose.yaml found in {}; pass the path of a Compose file or its directory",
             path.display()
         )));
     };
     let mut files = vec![main];
-    files.extend(find(&OVERRIDE_FILES));
+    files.extend(find(&OVERRIDE_NAMES));
     Ok(files)
 }
 

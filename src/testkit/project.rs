@@ -10,6 +10,7 @@ use std::time::Duration;
 use mesita_api::faults::{Fault, LinkPeer};
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Recreate};
 use mesita_project::containers::ProjectContainers;
+use mesita_project::test_images::TestImages;
 
 use super::checkpoint::{self, RestoreScope, SaveOptions};
 use super::command::Command;
@@ -32,6 +33,8 @@ use super::service::Service;
 pub struct Project {
     deployment: SharedDeployment,
     pub(super) ownership: OwnedProject,
+    /// The images that were built for it. Empty if an exploration owns the project.
+    pub(super) images: TestImages,
     warnings: Vec<String>,
     /// The definitions at each checkpoint, by its directory. They have the numbers of replicas at that time.
     saved: Mutex<BTreeMap<PathBuf, Arc<TestDefinitions>>>,
@@ -58,10 +61,16 @@ pub struct Checkpoint {
 }
 
 impl Project {
-    pub(super) fn new(deployment: Deployment, ownership: OwnedProject, warnings: Vec<String>) -> Self {
+    pub(super) fn new(
+        deployment: Deployment,
+        ownership: OwnedProject,
+        images: TestImages,
+        warnings: Vec<String>,
+    ) -> Self {
         Self {
             deployment: SharedDeployment(Arc::new(deployment)),
             ownership,
+            images,
             warnings,
             saved: Mutex::default(),
             unfinished: tokio::sync::Mutex::default(),

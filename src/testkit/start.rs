@@ -73,7 +73,7 @@ async fn start_isolated(cluster: &TestCluster, options: ProjectOptions) -> Resul
         ));
     }
     let jobs = declared_jobs(project);
-    let images = builds.names.values().cloned().collect();
+    let images = builds.images.names.values().cloned().collect();
     let record = ProjectRecord::create(&project.name, &project.folder, &cluster.data_dir, images)?;
     let ownership = OwnedProject::new(remote.clone(), record, ports, Arc::clone(&cluster.reporter))?;
     let started = async {
@@ -99,7 +99,7 @@ async fn start_isolated(cluster: &TestCluster, options: ProjectOptions) -> Resul
         Ok(deployment)
     };
     match Box::pin(started).await {
-        Ok(deployment) => Ok(Project::new(deployment, ownership, warnings)),
+        Ok(deployment) => Ok(Project::new(deployment, ownership, builds.images, warnings)),
         Err(error) => {
             if let Err(left) = ownership.end().await {
                 reporter.error(&left.into());

@@ -514,6 +514,45 @@ fn a_build_leaves_the_images_of_the_developer_alone_and_uses_its_own_base() -> R
 }
 
 #[test]
+fn commands_inside_a_test_use_its_images_and_files() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    let [app, tools] = ["app", "tools"].map(|name| format!("{}-{name}", folder.name));
+    let _images = [BuiltImages(app.clone()), BuiltImages(tools.clone())];
+    // The developer's images lack the variables that the builds set.
+    for image in [&app, &tools] {
+        assert_eq!(engine("POST", &format!("/images/{}/tag?repo={image}", folder.name), b"").0, 201);
+    }
+    let built = |image: &str, recipe: String| json!({ "image": image, "build": { "dockerfile_inline": recipe }, "command": ["sleep", "1000"], "init": true });
+    let mut services = json!({
+        "web": built(&app, format!("FROM {}\nENV APP=new", folder.name)),
+        "migrate": { "image": app, "profiles": ["tools"] },
+        "lint": built(&tools, format!("FROM {app}\nENV TOOLS=new")),
+    });
+    services["lint"]["profiles"] = json!(["tools"]);
+    folder.save(&json!({ "name": folder.name, "services": services }));
+    let overrides = json!({ "services": { "web": { "environment": { "STAGE": "test" } } } });
+    std::fs::write(folder.path().join("test.yaml"), overrides.to_string()).expect("written");
+    let printed = |flags: &[&str], script: &str| {
+        let script = format!("show='echo \"$APP,$TOOLS,$STAGE\"'; {script}");
+        let rest = ["compose.yaml", "test.yaml", "--", "sh", "-ec", &script, env!("CARGO_BIN_EXE_mesita")];
+        let output = folder.run(&[&["with"], flags, &rest].concat());
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let lines = String::from_utf8_lossy(&output.stdout).into_owned();
+        Vec::from_iter(lines.lines().filter(|line| line.matches(',').count() == 2).map(str::to_owned))
+    };
+    let script = r#"
+        $0 run web sh -c "$show"
+        $0 compose run --rm -T migrate sh -c "$show"
+        $0 compose run --rm -T lint sh -c "$show"
+        $0 compose up -d web
+        $0 compose exec -T web sh -c "$show""#;
+    assert_eq!(printed(&["--isolate"], script), ["new,,test", "new,,", "new,new,", "new,,test"]);
+    let id_of = |image: &str| engine("GET", &format!("/images/{image}/json"), b"").1["Id"].take();
+    assert_eq!([id_of(&app), id_of(&tools)], [id_of(&folder.name), id_of(&folder.name)]);
+    assert_eq!(printed(&[], r#"$0 run web sh -c "$show""#), [",,test"]);
+}
+
+#[test]
 fn with_build_tests_the_current_source() {
     let Some(folder) = ComposeFolder::new() else { return };
     let _images = BuiltImages(format!("{}-web", folder.name));

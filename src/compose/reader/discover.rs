@@ -12,10 +12,11 @@ use super::variables::Variables;
 use super::{Request, yaml};
 
 /// Names of compose files. The first one that exists is used.
-const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+pub const FILE_NAMES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Names of files that are merged into the compose file beside them. The first one that exists is used.
-const OVERRIDE_NAMES: [&str; 4] = [
+pub const OVERRIDE_NAMES: [&str; 4] = [
     "compose.override.yml",
     "compose.override.yaml",
     "docker-compose.override.yml",

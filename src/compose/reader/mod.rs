@@ -55,6 +55,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use canonical::{Canonical, Notation, SkippedSteps, yaml_text};
+pub use discover::{FILE_NAMES, OVERRIDE_NAMES};
 pub use document::read_document;
 pub use model::Project;
 pub use not_honoured::{KeyDifference, key_differences};

@@ -14,6 +14,7 @@ use mesita_images::for_nodes::{ChosenImages, ImagePolicy};
 use mesita_images::known;
 
 pub(crate) use self::images::choose_for_nodes;
+use crate::digest::sha256;
 use crate::local::project_state::ProjectState;
 
 mod images;
@@ -112,7 +113,7 @@ pub async fn image_facts(project: &Project, reporter: &dyn Reporter) -> Result<B
 /// The hash that Docker Compose gives to the definition of a service. `hashed_text` is from [`Loaded::hashed_texts`].
 #[must_use]
 pub fn config_hash(hashed_text: &str) -> String {
-    mounted_files::sha256(hashed_text.as_bytes())
+    sha256(hashed_text.as_bytes())
 }
 
 /// The [`config_hash`] of each service.

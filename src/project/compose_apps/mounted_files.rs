@@ -24,9 +24,9 @@ use mesita_docker::engine::owners::{Owner, find_user, is_root, upload};
 use mesita_docker::engine::{Engine, EngineError};
 use mesita_os::files::{private_directory, remove, write_private};
 use mesita_os::users;
-use ring::digest::{SHA256, digest};
 
 use super::user_of;
+use crate::digest::sha256;
 
 /// Folder in the state directory with a record for each mounted file.
 const RECORDS: &str = "digests";
@@ -154,10 +154,6 @@ fn files_of<'a>(service: &Service, app: &'a mut App) -> Vec<MountedFile<'a>> {
 fn copy_path(state: &Path, service: &str, original: &Path) -> PathBuf {
     let checksum = crc32c::crc32c(original.as_os_str().as_encoded_bytes());
     state.join(COPIES).join(format!("{service}-{checksum:08x}"))
-}
-
-pub(crate) fn sha256(bytes: &[u8]) -> String {
-    mesita_base::text::hex(digest(&SHA256, bytes).as_ref())
 }
 
 /// The content of a small file. `None` if it is large, or if this user may not read it. The engine can still mount it.

@@ -15,8 +15,8 @@ use mesita_client::{ClientError, Reporter, Result};
 use mesita_os::files::private_directory;
 
 use super::decide::{FileTargets, Source};
-use crate::compose_apps::mounted_files::sha256;
 use crate::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
+use crate::digest::sha256;
 use crate::local::project_state::ProjectState;
 use crate::rollout::Rollout;
 use crate::sources::Definitions;

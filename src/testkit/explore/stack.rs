@@ -16,7 +16,7 @@ use super::ports::ObservedPort;
 use crate::attached::{EXPLORATION_VARIABLE, ExploredProject};
 use crate::health::is_running;
 use crate::jobs::could_be_job;
-use crate::{Checkpoint, ISOLATED_PROJECT_VARIABLE, Project, ProjectError, TestCluster, address_variable};
+use crate::{Checkpoint, Project, ProjectError, TestCluster, Variables, address_variable, project_variables};
 
 /// Time without the command in which services use their links by themselves: to find these, and to let a fault reach them.
 pub(super) const BACKGROUND_TIME: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ pub(super) struct Stack {
     cluster_address: String,
     /// The value of [`EXPLORATION_VARIABLE`].
     description: String,
+    /// The variables that direct `mesita` commands to this project.
+    variables: Variables,
     clock: SystemClock,
 }
 
@@ -65,6 +67,7 @@ impl Stack {
         }
         let possible_jobs = original.services.iter().filter(|(_, service)| could_be_job(service));
         Ok(Self {
+            variables: project_variables(&project)?,
             project,
             description,
             ports,
@@ -124,9 +127,7 @@ impl Stack {
         for port in &self.ports {
             command.env(address_variable(&port.service, port.container_port), port.address.to_string());
         }
-        command
-            .env("COMPOSE_PROJECT_NAME", self.project.name())
-            .env(ISOLATED_PROJECT_VARIABLE, self.project.name());
+        command.envs(self.variables.clone());
         command.env("MESITA_ADDR", &self.cluster_address);
         command.env(EXPLORATION_VARIABLE, &self.description);
         command.env("MESITA_TRIAL_DIR", self.trial_folder());

@@ -3,13 +3,19 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use mesita_client::local::folder;
 use mesita_client::{ClientError, Exit};
+use mesita_compose::reader::FILE_NAMES;
 use mesita_node::Node;
 use mesita_os::ended::exit_code;
-use mesita_testkit::{ISOLATED_PROJECT_VARIABLE, Project, Service, address_variable, if_published};
+use mesita_project::sources::is_marathon;
+use mesita_testkit::{
+    Project, Service, Variables, address_variable, file_variables, if_published, project_variables,
+};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
@@ -18,9 +24,6 @@ use crate::own_cluster::ready::url;
 
 /// Time that the command gets to end after SIGTERM. After that, `with` kills it.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
-
-/// Environment variables by name.
-type Variables = Vec<(String, String)>;
 
 /// Starts the command.
 pub(super) fn start(program: &OsString, rest: &[OsString], env: Variables) -> Result<Child, ClientError> {
@@ -32,9 +35,11 @@ pub(super) fn start(program: &OsString, rest: &[OsString], env: Variables) -> Re
     })
 }
 
-/// The addresses of the cluster and its ready line. For an isolated project, also its name and the address of each port.
+/// The addresses of the cluster and its ready line. For an isolated project, also its name, files and images, and
+/// the address of each port.
 pub(super) fn variables(
     node: &Node,
+    files: &[PathBuf],
     project: Option<&Project>,
     line: &Value,
 ) -> Result<Variables, ClientError> {
@@ -47,16 +52,27 @@ pub(super) fn variables(
         ("MESITA_DNS".to_owned(), addresses.dns.map(|address| address.to_string()).unwrap_or_default()),
         ("MESITA_READY".to_owned(), line.to_string()),
     ];
-    let Some(project) = project else { return Ok(variables) };
-    for name in ["COMPOSE_PROJECT_NAME", ISOLATED_PROJECT_VARIABLE] {
-        variables.push((name.to_owned(), project.name().to_owned()));
-    }
+    let Some(project) = project else {
+        variables.extend(file_variables(&extended_project(files, &folder::current_directory()?)));
+        return Ok(variables);
+    };
+    variables.extend(project_variables(project)?);
     for service in project.services().into_iter().chain(project.replica_sets()) {
         for (port, address) in reachable_ports(&service)? {
             variables.push((address_variable(service.name(), port), address.to_string()));
         }
     }
     Ok(variables)
+}
+
+/// The Compose files as absolute paths, if they add to the Compose file in `directory`. A command there would otherwise
+/// run the same services without the additions. Any other files are not passed on, because the command may deploy a
+/// project of its own.
+fn extended_project(files: &[PathBuf], directory: &Path) -> Vec<PathBuf> {
+    let files = files.iter().map(|file| directory.join(file));
+    let files = Vec::from_iter(files.filter(|file| !(file.is_file() && is_marathon(file))));
+    let is_default = |file: &PathBuf| FILE_NAMES.iter().any(|name| *file == directory.join(name));
+    if files.len() > 1 && is_default(&files[0]) { files } else { Vec::new() }
 }
 
 /// The TCP ports of a service that this machine can reach, with their addresses.
@@ -96,5 +112,24 @@ pub(super) fn code(status: ExitStatus) -> Exit {
     match exit_code(status) {
         0 => Exit::Ok,
         code => Exit::Command(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_files_that_extend_the_default_project_are_passed_on() {
+        let passed = |files: &[&str]| {
+            extended_project(&Vec::from_iter(files.iter().map(PathBuf::from)), Path::new("/shop"))
+        };
+        let both = ["/shop/compose.yaml", "/shop/test.yaml"].map(PathBuf::from);
+        assert_eq!(passed(&["./compose.yaml", "test.yaml"]), both);
+        for files in
+            [&["compose.yaml"][..], &["db.yaml", "queue.yaml"], &["deps/compose.yaml", "test.yaml"], &[]]
+        {
+            assert!(passed(files).is_empty(), "{files:?}");
+        }
     }
 }

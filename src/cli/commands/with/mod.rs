@@ -258,7 +258,9 @@ async fn run_with_cluster(
     }
     let mut child = match &command[..] {
         [] => None,
-        [program, rest @ ..] => Some(start(program, rest, variables(node, project.as_ref(), &line)?)?),
+        [program, rest @ ..] => {
+            Some(start(program, rest, variables(node, &arguments.files, project.as_ref(), &line)?)?)
+        }
     };
     let cluster = test_cluster(node, printer);
     let hosts = node.machines().map(Machines::hosts);
