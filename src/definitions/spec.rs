@@ -1,6 +1,6 @@
 //! The parsed form of an app definition.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy, UpdateOrder, UpdatePolicy};
@@ -9,6 +9,7 @@ use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, UpgradeStrategy};
 use mesita_api::replicas::{REPLICA, Replica};
 use mesita_api::resources::{AcceptedReservations, Ranges, Resources, Scalar, Value};
+use mesita_api::task_labels::{NETWORKS, NetworkSettings, networks};
 use mesita_base::id::Role;
 
 use super::coexist::{self, DataMount, FixedAddress};
@@ -257,6 +258,14 @@ impl AppSpec {
     /// The options of the app's Docker container.
     pub fn parameters(&self) -> impl Iterator<Item = &Parameter> {
         self.parameters.iter().flatten()
+    }
+
+    /// The networks that agents create for the app.
+    #[must_use]
+    pub fn own_networks(&self) -> BTreeMap<String, NetworkSettings> {
+        // The label was validated when the app was submitted.
+        let label = self.definition.labels.get(NETWORKS);
+        label.and_then(|text| networks(text).ok()).unwrap_or_default()
     }
 
     /// The declared backups of an earlier version that this one lacks, although it still mounts their volumes.

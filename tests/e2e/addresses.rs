@@ -96,6 +96,39 @@ fn a_fixed_address_and_a_subnet_survive_changes_of_their_service_and_their_netwo
 }
 
 #[test]
+fn a_network_that_cannot_be_created_stops_no_service() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    // No route of the machine leads to this range for benchmarks (RFC 2544).
+    let taken = json!({ "ipam": { "config": [{ "subnet": format!("198.18.{}.0/24", 1 + std::process::id() % 255) }] } });
+    let save = |network: &Value| {
+        let services = json!({
+            "db": folder.service(SERVER, json!({ "volumes": ["data:/data"] })),
+            "other": folder.service(IDLE, json!({ "networks": ["taken"] })),
+        });
+        let networks = json!({ "default": network, "taken": taken });
+        folder.save(&json!({ "services": services, "networks": networks, "volumes": { "data": {} } }));
+    };
+    let state = || Vec::from_iter(folder.containers("db").iter().map(|one| json!([one["Id"], one["State"]])));
+    save(&json!({}));
+    folder.says(&["up", "-d"]);
+    let before = state();
+    for (network, command, cause) in [
+        (&taken, &["up", "-d"][..], "overlaps with the subnet of"),
+        (
+            &json!({ "driver_opts": { "com.docker.network.driver.mtu": "large" } }),
+            &["compose", "up", "-d"],
+            "large",
+        ),
+    ] {
+        save(network);
+        let output = folder.run(command);
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && printed.contains(cause), "{printed}");
+        assert_eq!(state(), before, "{printed}");
+    }
+}
+
+#[test]
 fn a_service_in_the_network_of_another_one_gets_it_back_after_a_crash() {
     let Some(folder) = ComposeFolder::new() else { return };
     let crashing = "until [ -e /tmp/crash ]; do sleep 0.1; done; rm /tmp/crash; exit 1";

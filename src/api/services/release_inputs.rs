@@ -34,7 +34,7 @@ pub struct ReleaseInputs {
     pub logins: BTreeMap<String, SecretValue>,
 }
 
-/// A container feature that only a node's operator can allow.
+/// A container feature that a node may refuse.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -47,6 +47,8 @@ pub enum WantedPermission {
     HostPath(String),
     /// The container has this `docker run` flag and value.
     Parameter(String, String),
+    /// The container joins the network with this name and these settings, given as JSON. Docker must be able to create it.
+    Network(String, String),
 }
 
 /// An image that a task will need.

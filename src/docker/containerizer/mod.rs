@@ -52,6 +52,7 @@ mod mesos_image;
 mod mount_error;
 mod moved_names;
 mod name_servers;
+mod network_check;
 mod network_errors;
 mod network_usage;
 mod networks;

@@ -42,8 +42,16 @@ impl NetworkKey {
         name: &str,
         settings: &NetworkSettings,
     ) -> Result<Self, NetworkError> {
-        let text = serde_json::to_string(settings)?;
-        Ok(Self { framework: framework.to_string(), name: name.to_owned(), settings: digest(&text) })
+        Ok(Self {
+            framework: framework.to_string(),
+            name: name.to_owned(),
+            settings: Self::digest_of(settings)?,
+        })
+    }
+
+    /// The value of [`Self::settings`] for these settings.
+    pub(super) fn digest_of(settings: &NetworkSettings) -> Result<String, NetworkError> {
+        Ok(digest(&serde_json::to_string(settings)?))
     }
 
     /// The key of a network in the engine. None if no agent created it.

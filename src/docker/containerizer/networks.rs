@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 use super::container_plan::ContainerPlan;
 use super::engine_networks::{BRIDGE_NAME, digest, list, remove};
 use super::labels::{self, DataOwner};
+use super::network_check;
 use super::network_errors::{NetworkError, describe};
 use super::network_usage::{NetworkKey, NetworkLock, NetworkUsage, NetworkUse};
 use super::project_networks::{self, ProjectNetwork};
@@ -96,6 +97,38 @@ impl Networks {
         Ok((name, network_use))
     }
 
+    /// Checks that a later [`Networks::join`] can create a network.
+    ///
+    /// # Errors
+    /// The engine would not create the network. The text says what to do.
+    pub(super) async fn check(
+        &self,
+        client: &bollard::Docker,
+        name: &str,
+        settings: &NetworkSettings,
+    ) -> Result<(), NetworkError> {
+        let wanted = NetworkKey::digest_of(settings)?;
+        let mut existing =
+            list(client, "name", name).await?.into_iter().filter_map(|one| NetworkKey::of(&one));
+        if existing.any(|key| key.name == name && key.settings == wanted) {
+            return Ok(());
+        }
+        if let Err(problem) = self.check_static_subnet(settings) {
+            return Err(describe(client, name, settings, problem).await);
+        }
+        // During a replacement, the trial could take the subnet that has just been freed for the new network.
+        let _delay = self.usage.delay_replacements([name].into()).await;
+        let probe = || network_check::check(client, self.plain_request(name, settings), settings);
+        match probe().await {
+            Err(NetworkError::Creation { .. }) => {
+                // A launch also removes unused networks before it gives up.
+                self.clean_up(client, None).await?;
+                probe().await
+            }
+            outcome => outcome,
+        }
+    }
+
     async fn find_or_create(
         &self,
         client: &bollard::Docker,
@@ -124,7 +157,7 @@ impl Networks {
             if is_taken && !has_cleaned_up {
                 // The network may belong to a node that was killed.
                 has_cleaned_up = true;
-                self.clean_up(client, lock).await?;
+                self.clean_up(client, Some(lock)).await?;
                 continue;
             }
             let name = if is_taken { key.other_name() } else { key.name.clone() };
@@ -139,7 +172,7 @@ impl Networks {
             };
             if problem.is_out_of_addresses() && !has_cleaned_up {
                 has_cleaned_up = true;
-                self.clean_up(client, lock).await?;
+                self.clean_up(client, Some(lock)).await?;
                 continue;
             }
             let is_over = self.usage.clock.now().mono.since(started) >= CREATION_TIMEOUT;
@@ -178,6 +211,8 @@ impl Networks {
             is_own && (project.is_some() || subnets::excludes(network, &wanted))
         };
         let Some(old) = existing.iter().find(is_earlier).or(left) else { return Ok(None) };
+        // A replacement that fails interrupts the connections of all containers in the network.
+        network_check::check(client, self.plain_request(&key.name, settings), settings).await?;
         let name = old.name.clone().unwrap_or_default();
         match self
             .replace(client, lock, old.clone(), self.request(key, &name, settings, project), settings)
@@ -289,7 +324,8 @@ impl Networks {
         settings: &NetworkSettings,
         project: Option<&ProjectNetwork<'_>>,
     ) -> NetworkCreateRequest {
-        let mut labels = labels::of_owner(&self.owner, self.run_id.as_deref());
+        let mut request = self.plain_request(name, settings);
+        let labels = request.labels.get_or_insert_default();
         labels.extend(settings.labels.clone());
         labels.extend(project.iter().flat_map(|project| project.labels(name)));
         labels.extend([
@@ -297,6 +333,11 @@ impl Networks {
             (labels::NETWORK.to_owned(), key.name.clone()),
             (labels::NETWORK_SETTINGS.to_owned(), key.settings.clone()),
         ]);
+        request
+    }
+
+    /// The request for a network that has only the labels of its node.
+    fn plain_request(&self, name: &str, settings: &NetworkSettings) -> NetworkCreateRequest {
         let driver = settings.driver.clone().unwrap_or_else(|| "bridge".to_owned());
         let mut options: HashMap<String, String> = settings.options.clone().into_iter().collect();
         if driver == "bridge" {
@@ -311,14 +352,18 @@ impl Networks {
             enable_ipv4: settings.disable_ipv4.then_some(false),
             ipam: subnets::ipam(settings),
             options: Some(options),
-            labels: Some(labels),
+            labels: Some(labels::of_owner(&self.owner, self.run_id.as_deref())),
             ..NetworkCreateRequest::default()
         }
     }
 
     /// Removes the networks that no task of this agent uses any more, and those of killed nodes.
-    async fn clean_up(&self, client: &bollard::Docker, lock: &NetworkLock) -> Result<(), EngineError> {
-        self.usage.remove_unused(client, Duration::ZERO, Some(lock)).await;
+    async fn clean_up(
+        &self,
+        client: &bollard::Docker,
+        lock: Option<&NetworkLock>,
+    ) -> Result<(), EngineError> {
+        self.usage.remove_unused(client, Duration::ZERO, lock).await;
         let (_, problems) = reap_networks(client, &Leftovers::TemporaryNodes, false).await?;
         for problem in problems {
             tracing::debug!(%problem, "cannot remove a network left by a killed node");

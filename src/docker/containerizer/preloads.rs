@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture};
 use mesita_agent::core::container::LaunchFailure;
-use mesita_api::release_inputs::{ReleaseInputs, WantedImage};
+use mesita_api::release_inputs::{ReleaseInputs, WantedImage, WantedPermission};
 use mesita_api::secrets::SecretValue;
 
 use super::containers::Shared;
 use super::image::{ImageError, ImageRequest};
+use super::network_errors::NetworkError;
 use super::{node_platform, policy};
 use crate::engine::EngineError;
 
@@ -22,13 +23,23 @@ type Outcome = Result<Option<String>, EngineError>;
 pub(super) struct Preloads(Mutex<BTreeMap<WantedImage, future::Shared<BoxFuture<'static, Outcome>>>>);
 
 impl Shared {
-    /// Checks the permissions of an update, and gets its images. Returns why its task cannot start, if it cannot.
+    /// Checks the permissions and networks of an update, and gets its images. Returns why its task cannot start, if it cannot.
     ///
     /// # Errors
     /// The engine does not answer.
     pub(super) async fn prepare_update(self: &Arc<Self>, inputs: &ReleaseInputs) -> Outcome {
         if let Err(refusal) = policy::check_in_advance(&inputs.permissions, &self.config).await {
             return Ok(Some(refusal.to_string()));
+        }
+        for wanted in &inputs.permissions {
+            if let WantedPermission::Network(name, settings) = wanted
+                && let Err(problem) = self.check_network(name, settings).await
+            {
+                return match problem {
+                    NetworkError::Engine(error) if self.engine.has_answered() => Err(error),
+                    problem => Ok(Some(problem.to_string())),
+                };
+            }
         }
         for image in &inputs.preloads {
             let login = image.login_secret.as_ref().and_then(|secret| inputs.logins.get(secret));
@@ -37,6 +48,11 @@ impl Shared {
             }
         }
         Ok(None)
+    }
+
+    async fn check_network(&self, name: &str, settings: &str) -> Result<(), NetworkError> {
+        let settings = serde_json::from_str(settings)?;
+        Box::pin(self.networks.check(self.engine.client().await?, name, &settings)).await
     }
 
     /// Gets an image as a launch would. Returns why a task cannot start with it, if it cannot.

@@ -22,6 +22,9 @@ use crate::engine::{
 /// The most subnets that [`free_subnet`] passes over because they contain a node.
 const MAX_SKIPPED_SUBNETS: usize = 8;
 
+/// The prefix of networks that exist only for a moment, to find out what Docker would do.
+pub(super) const PROBE_PREFIX: &str = "mesita-probe-";
+
 /// The IP addresses of the cluster's nodes. Docker avoids only the subnets to which its host has a route. A network that
 /// contains the address of a node behind a router would cut the host off from that node.
 pub trait NodeAddresses: std::fmt::Debug + Send + Sync {
@@ -132,13 +135,18 @@ pub(super) async fn free_subnet(
     probing.await?
 }
 
+/// A new name with [`PROBE_PREFIX`].
+pub(super) fn probe_name() -> String {
+    format!("{PROBE_PREFIX}{:016x}", rand::random::<u64>())
+}
+
 /// Creates a network, adds its name to `created`, and returns its addresses.
 async fn probe(
     client: &Docker,
     labels: &HashMap<String, String>,
     created: &mut Vec<String>,
 ) -> Result<Option<Ipam>, EngineError> {
-    let name = format!("mesita-probe-{:016x}", rand::random::<u64>());
+    let name = probe_name();
     // An internal network needs fewer rules in the firewall, and so less time.
     let request = NetworkCreateRequest {
         name: name.clone(),

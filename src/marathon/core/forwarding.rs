@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::agent_names::machine_name;
 use mesita_api::forwarding::{Forwarding, ProxyAbility};
 use mesita_api::service_names::network_names;
-use mesita_api::task_labels::{LOCAL_PORT, NETWORKS, NetworkSettings, SERVICE, networks};
+use mesita_api::task_labels::{LOCAL_PORT, NetworkSettings, SERVICE};
 use mesita_base::id::NodeId;
 use mesita_definitions::routes::RequestedRoutes;
 use mesita_definitions::{AppSpec, Apps, HostPort, Protocols};
@@ -183,17 +183,12 @@ pub(crate) fn has_forwardable_ports(app: &AppSpec) -> bool {
 fn has_only_bridges(app: &AppSpec) -> bool {
     let is_bridge =
         |settings: &NetworkSettings| settings.driver.as_deref().is_none_or(|driver| driver == "bridge");
-    !network_names(app.parameters()).is_empty() && own_networks(app).values().all(is_bridge)
-}
-
-/// The networks that agents create for an app. The label was checked when the app was submitted.
-fn own_networks(app: &AppSpec) -> BTreeMap<String, NetworkSettings> {
-    app.definition.labels.get(NETWORKS).and_then(|text| networks(text).ok()).unwrap_or_default()
+    !network_names(app.parameters()).is_empty() && app.own_networks().values().all(is_bridge)
 }
 
 /// Whether an app has names only in bridges of its project whose addresses the agent chooses.
 fn has_only_plain_networks(app: &AppSpec) -> bool {
-    let own = own_networks(app);
+    let own = app.own_networks();
     let is_plain = |network: &String| own.get(network).is_some_and(NetworkSettings::is_plain_bridge);
     let joined = network_names(app.parameters());
     !joined.is_empty() && joined.iter().all(|(network, names)| names.is_empty() || is_plain(network))
@@ -201,7 +196,7 @@ fn has_only_plain_networks(app: &AppSpec) -> bool {
 
 /// Whether containers outside of its project, such as a common proxy, can find an app by name.
 fn is_named_in_external_network(app: &AppSpec) -> bool {
-    let own = own_networks(app);
+    let own = app.own_networks();
     network_names(app.parameters())
         .iter()
         .any(|(network, names)| !names.is_empty() && !own.contains_key(network))

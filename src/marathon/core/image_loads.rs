@@ -1,7 +1,8 @@
 //! Keeps old instances running until their nodes have loaded the new image and permit the new container.
 //!
 //! Otherwise, an update that stops an old instance first would cause downtime for the duration of the load, or
-//! permanently if the load fails. [`Services::request_image_loads`] asks each node, and `Services::kill_surplus` waits
+//! permanently if the load fails or the node cannot create a new network.
+//! [`Services::request_image_loads`] asks each node, and `Services::kill_surplus` waits
 //! for [`Services::awaits_images`]. [`preloaded_images`] and [`wanted_permissions`] determine which images and
 //! permissions this applies to.
 
@@ -15,6 +16,7 @@ use mesita_base::time::Mono;
 use mesita_controllers::platform_of;
 use mesita_definitions::{AppSpec, writes_to_host};
 use mesita_messages::release_image::ReleaseImage;
+use serde_json::json;
 
 use super::attempt::Attempt;
 use super::conditions::obstacle;
@@ -153,6 +155,9 @@ fn wanted_permissions(app: &AppSpec) -> BTreeSet<WantedPermission> {
     for parameter in app.parameters().filter(|parameter| parameter.needed_permission().is_some()) {
         let (key, value) = parameter.to_flag();
         wanted.insert(WantedPermission::Parameter(key.to_owned(), value));
+    }
+    for (name, settings) in app.own_networks() {
+        wanted.insert(WantedPermission::Network(name, json!(settings).to_string()));
     }
     wanted
 }

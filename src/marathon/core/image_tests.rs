@@ -205,6 +205,23 @@ fn an_instance_that_ends_first_keeps_running_if_its_node_refuses_a_new_permissio
 }
 
 #[test]
+fn an_instance_that_ends_first_keeps_running_if_its_node_cannot_create_a_changed_network() {
+    let in_networks = |back: Value| {
+        let mut app = with_data("postgres:16");
+        app["labels"]["mesita/networks"] = json!({ "front": {}, "back": back }).to_string().into();
+        app
+    };
+    let mut nodes = Nodes::running(&[in_networks(json!({}))]);
+    nodes.script.put(&[in_networks(json!({ "subnet": "10.1.0.0/24" }))]);
+    let load = nodes.only_load();
+    let changed = WantedPermission::Network("back".to_owned(), r#"{"subnet":"10.1.0.0/24"}"#.to_owned());
+    assert_eq!(load.permissions, [changed].into());
+    nodes.answer_load(load, ImageLoadOutcome::Failed("its subnet overlaps".to_owned()));
+    assert!(nodes.failure_of_web().is_some_and(|text| text.contains("its subnet overlaps")));
+    assert_eq!(nodes.end_killed(), [""; 0]);
+}
+
+#[test]
 fn a_forced_pull_is_tried_first_although_the_name_stays() {
     let mut nodes = Nodes::running(&[with_data("postgres:16")]);
     let mut forced = with_data("postgres:16");

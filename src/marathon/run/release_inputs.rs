@@ -10,7 +10,7 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::Receipt;
-use mesita_api::release_inputs::{MissingInputs, ReleaseInputs};
+use mesita_api::release_inputs::{MissingInputs, ReleaseInputs, WantedPermission};
 use mesita_controllers::{InputsVerdict, RestoredService, kept_images, restored_services};
 use mesita_crypto::secrets::SecretKeys;
 use mesita_registry::core::{Standing, State};
@@ -79,9 +79,18 @@ pub(super) fn load_request(
 pub(super) async fn load_images(
     operator: &dyn OperatorApi,
     load: &ImageLoad,
-    inputs: ReleaseInputs,
+    mut inputs: ReleaseInputs,
 ) -> ImageLoadOutcome {
-    match ask(operator, &load.agent_id, inputs).await {
+    let mut answer = ask(operator, &load.agent_id, inputs.clone()).await;
+    if matches!(answer, Err(ApiError::Invalid(_))) {
+        // An agent of 0.3.0 cannot parse a request with networks.
+        inputs.permissions.retain(|wanted| !matches!(wanted, WantedPermission::Network(..)));
+        if inputs.permissions.is_empty() && inputs.preloads.is_empty() {
+            return ImageLoadOutcome::Loaded;
+        }
+        answer = ask(operator, &load.agent_id, inputs).await;
+    }
+    match answer {
         Ok(missing) => {
             missing.by_service.into_values().next().map_or(ImageLoadOutcome::Loaded, ImageLoadOutcome::Failed)
         }
