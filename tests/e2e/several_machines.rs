@@ -382,6 +382,11 @@ fn services_on_different_machines_stay_connected_when_their_network_changes() {
         let db = service("echo row > /www/index.html; exec httpd -f -h /www".to_owned());
         let file = json!({ "services": { "client": client, "db": db }, "networks": { "default": network } });
         fs::write(project.join("compose.yaml"), file.to_string()).expect("written");
+        if round > 0 {
+            let printed =
+                cluster.run(0, &project, &["deploy", "db"]).expect_err("it would cut off the client");
+            assert!(printed.contains("deploy client too"), "{printed}");
+        }
         cluster.run(0, &project, &["deploy"]).expect("deployed");
         let has_reached = |node: &Node| output_of_tasks(&node.data).contains(&reached);
         wait_for(&reached, || cluster.nodes.iter().any(has_reached).then_some(()));

@@ -2,10 +2,10 @@
 //! the client.
 //!
 //! 1. `planning` turns a request into a single plan for the registry: new app versions, and an order that specifies
-//!    what the release must achieve. `routes` and `ports` reject conflicts with other services, `ordering` and
-//!    `renames` decide which service waits for which, and `locks` decides whether a running deployment can be replaced.
-//!    `replacements` and `left_volumes` add how each service is replaced and which data it leaves behind. A dry run
-//!    stops here.
+//!    what the release must achieve. `routes`, `ports` and `networks` reject conflicts with other services,
+//!    `ordering` and `renames` decide which service waits for which, and `locks` decides whether a running deployment
+//!    can be replaced. `replacements` and `left_volumes` add how each service is replaced and which data it leaves
+//!    behind. A dry run stops here.
 //! 2. The service framework deploys these apps like any others. A stopped service is an app without instances.
 //! 3. `progress` checks the open releases after each change. `verdict` determines whether a release has succeeded or
 //!    failed, and `pruning` tells agents to remove the containers, networks and volumes that the project no longer
@@ -27,6 +27,7 @@ mod inputs;
 mod left_volumes;
 mod locks;
 mod monitoring;
+mod networks;
 mod one_offs;
 mod ordering;
 mod planning;

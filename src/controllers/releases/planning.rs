@@ -245,6 +245,7 @@ impl ReleaseDraft<'_> {
             }
         }
         self.check_room_of_successors()?;
+        self.check_networks()?;
         check_backup_sources(self.view, &self.started_services())?;
         self.warnings.extend(check_declared_dumps(self.view, &self.services())?);
         // Docker Compose leaves the services alone that the user has not selected.

@@ -12,6 +12,7 @@ mod folder_owners;
 mod folders;
 mod inputs;
 mod jobs;
+mod networks;
 mod operations;
 mod probation;
 mod quota;
