@@ -35,7 +35,13 @@ pub fn detect(work_dir: &Path) -> Host {
 /// Whether the network namespace of this process has a device with this name.
 #[must_use]
 pub fn has_network_device(name: &str) -> bool {
-    nix::net::if_::if_nametoindex(name).is_ok()
+    network_device_index(name).is_some()
+}
+
+/// The index of the network device with this name. A device that is created again gets another one.
+#[must_use]
+pub fn network_device_index(name: &str) -> Option<u32> {
+    nix::net::if_::if_nametoindex(name).ok()
 }
 
 /// The hardware threads that this process may use; 1 if unknown.

@@ -394,6 +394,44 @@ fn services_on_different_machines_stay_connected_when_their_network_changes() {
 }
 
 #[test]
+fn service_names_work_again_after_a_failed_replacement_of_their_network() {
+    let Some(image) = Image::make() else { return };
+    let Some(cluster) = Cluster::start() else { return };
+    let project = cluster.folder.path().join("shop");
+    fs::create_dir(&project).expect("made");
+    let deploy = |network: Value| {
+        let service = |command: &str, node: &str| {
+            json!({
+                "image": image.name, "pull_policy": "never", "command": ["sh", "-c", command], "stop_signal": "KILL",
+                "deploy": {
+                    "placement": { "constraints": [format!("node.hostname == {node}")] },
+                    "update_config": { "order": "start-first" },
+                },
+            })
+        };
+        let db = service("echo row > /www/index.html; exec httpd -f -h /www", "node-1");
+        let services = json!({ "client": service("exec sleep 1000", "node-0"), "db": db });
+        let file = json!({ "services": services, "networks": { "default": network } });
+        fs::write(project.join("compose.yaml"), file.to_string()).expect("written");
+        cluster.run(0, &project, &["deploy", "--rollback"])
+    };
+    let reaches_db = || {
+        let request = ["exec", "-T", "client", "timeout", "2", "wget", "-q", "-O", "-", "http://db/"];
+        wait_for("the database", || {
+            cluster.run(0, &project, &request).ok().filter(|page| page.contains("row"))
+        });
+    };
+    deploy(json!({})).expect("deployed");
+    reaches_db();
+    // Nodes do not check a network with a named bridge in advance, so they restore the old one after the failure.
+    let options =
+        json!({ "com.docker.network.bridge.name": "shop0", "com.docker.network.driver.mtu": "large" });
+    let printed = deploy(json!({ "driver_opts": options })).expect_err("Docker rejects the option");
+    assert!(printed.contains("large"), "{printed}");
+    reaches_db();
+}
+
+#[test]
 fn every_machine_leads_a_published_port_to_its_service() {
     let Some(image) = Image::make() else { return };
     let Some(mut cluster) = Cluster::start() else { return };

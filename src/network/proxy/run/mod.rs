@@ -235,6 +235,7 @@ impl Shared {
             () = self.follow(directory) => {}
             () = self.perform_all_effects() => {}
             () = self.tick() => {}
+            () = self.follow_bridges() => {}
         }
     }
 
@@ -242,6 +243,13 @@ impl Shared {
         loop {
             tokio::time::sleep(TICK_INTERVAL).await;
             self.update(Proxy::tick);
+        }
+    }
+
+    async fn follow_bridges(&self) {
+        loop {
+            tokio::time::sleep(TICK_INTERVAL).await;
+            self.sockets.lock().await.follow_bridges().await;
         }
     }
 

@@ -10,6 +10,7 @@ use futures_util::StreamExt as _;
 use mesita_api::discovery::{EngineNetwork, NodeAddress, Port, Protocol};
 use mesita_base::address::Subnet;
 use mesita_base::backoff::Backoff;
+use mesita_os::host::network_device_index;
 use mesita_os::virtual_host::VirtualHost;
 use tokio::task::{AbortHandle, JoinHandle};
 
@@ -27,7 +28,9 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration
 pub(super) struct Sockets {
     /// The hosts with the addresses in networks of the engine, by the bridges of these networks.
     hosts: BTreeMap<String, Arc<VirtualHost>>,
-    /// In their place, if the proxy has a lender.
+    /// For each of these bridges, its device index and its subnet when its host was last connected to it.
+    connected: BTreeMap<String, (Option<u32>, Subnet)>,
+    /// In place of the hosts, if the proxy has a lender.
     pub(super) borrowed: BTreeMap<Ipv4Addr, Arc<BorrowedAddress>>,
     /// The hosts and their routes for a successor, by their names in `Descriptors`.
     offered: BTreeMap<String, OfferedDescriptor>,
@@ -71,6 +74,7 @@ impl Sockets {
             Effect::RemoveAddress(at) => self.remove_address(at).await,
             Effect::LeaveNetwork(bridge) => {
                 self.hosts.remove(&bridge);
+                self.connected.remove(&bridge);
                 self.offered.remove(&host_name(&bridge));
             }
             Effect::Listen(at, port) => self.listen(at, port, shared),
@@ -163,15 +167,28 @@ impl Sockets {
         if !self.hosts.contains_key(&network.bridge) && !self.add_bridge_host(network, shared).await {
             return false;
         }
-        // A change to a network's settings recreates its bridge under the same name, which disconnects the host.
-        let (bridge, subnet) = (network.bridge.clone(), network.subnet);
-        if let Some(host) = self.hosts.get(&bridge).cloned()
-            && let Err(error) = blocking(move || host.rejoin(&bridge, subnet)).await
-        {
-            tracing::warn!(%error, bridge = %network.bridge, "cannot connect the proxy to a network");
-            return false;
+        self.connect(&network.bridge, network.subnet).await
+    }
+
+    /// Connects the hosts whose bridges have been created again without a task joining them afterward, as after a
+    /// failed change to a network's settings.
+    pub(super) async fn follow_bridges(&mut self) {
+        for (bridge, (index, subnet)) in self.connected.clone() {
+            if network_device_index(&bridge).is_some_and(|present| Some(present) != index) {
+                self.connect(&bridge, subnet).await;
+            }
         }
-        true
+    }
+
+    /// Connects a host to its bridge. Docker disconnects it when it recreates the bridge under the same name.
+    async fn connect(&mut self, bridge: &str, subnet: Subnet) -> bool {
+        let Some(host) = self.hosts.get(bridge).cloned() else { return false };
+        self.connected.insert(bridge.to_owned(), (network_device_index(bridge), subnet));
+        let name = bridge.to_owned();
+        let outcome = blocking(move || host.rejoin(&name, subnet)).await;
+        outcome
+            .inspect_err(|error| tracing::warn!(%error, %bridge, "cannot connect the proxy to a network"))
+            .is_ok()
     }
 
     async fn add_bridge_host(&mut self, network: &EngineNetwork, shared: &Shared) -> bool {
