@@ -117,6 +117,24 @@ fn up_and_compose_up_find_the_same_unnamed_volume() {
 }
 
 #[test]
+fn compose_down_warns_only_about_an_anonymous_volume_that_up_would_mount_again() {
+    for (up, is_warned) in [("up -d", true), ("compose up -d", false)] {
+        let Some(shop) = with_unnamed_volume() else { return };
+        run_all(&shop, up);
+        let volume = unnamed_volume(&shop);
+        let (has_succeeded, lines) = compose(&shop, "down");
+        let warning = format!("the anonymous volume {} is kept", volume.replace(&shop.name, "shop"));
+        assert!(has_succeeded);
+        assert_eq!(lines.contains(&warning), is_warned, "{lines}");
+        run_all(&shop, "up -d");
+        assert_eq!(unnamed_volume(&shop) == volume, is_warned);
+        if !is_warned {
+            assert_eq!(engine("DELETE", &format!("/volumes/{volume}"), b"").0, 204);
+        }
+    }
+}
+
+#[test]
 fn up_fails_for_the_dependency_of_a_service_that_runs_already() {
     let Some(shop) = ComposeFolder::new() else { return };
     let up = |migration: &str, database: &str| {

@@ -47,6 +47,7 @@ pub use extras::extras;
 pub use image::ImageFacts;
 pub use ingress::routed_port;
 use mesita_api::marathon::App;
+pub use mounts::is_anonymous_volume_name;
 pub use names::{app_id, image_name};
 pub use shipment::{HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images};
 

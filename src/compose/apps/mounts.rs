@@ -238,6 +238,13 @@ fn add_unnamed_volume(
     draft.add_unnamed_volume(name);
 }
 
+/// Whether a name has the form that an anonymous volume of this service has in its app.
+#[must_use]
+pub fn is_anonymous_volume_name(name: &str, project: &str, service: &str) -> bool {
+    let digits = name.strip_prefix(&format!("{project}_{service}_")).unwrap_or_default();
+    digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Mounts a secret or config. `section` is the key under which the service names it.
 fn add_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount, content: Option<&FileContent>) {
     let place = draft.entry(section, &mount.position);

@@ -10,14 +10,14 @@ use std::time::Duration;
 use mesita_api::projects::{Leftovers, ProjectChange, Removal};
 use mesita_client::services::faults;
 use mesita_client::{ClientError, Result};
-use mesita_compose::apps::image_name;
+use mesita_compose::apps::{image_name, is_anonymous_volume_name};
 use mesita_compose::reader;
 use mesita_docker::engine::find_image;
 
 use super::existing::ExistingProject;
 use super::steps::{REMOVE, STOP};
 use super::{Session, resources};
-use crate::containers::{ContainerChange, ResourceKind, ServiceContainer};
+use crate::containers::{ContainerChange, ResourceKind, Resources, ServiceContainer};
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::{DeploymentRecord, GeneratedFilesPolicy, ProjectState};
 use crate::local::stop::{Shutdown, end_process};
@@ -85,7 +85,14 @@ pub async fn remove(
     }
     let is_here =
         existing.found.as_ref().is_none_or(|found| cluster_search::is_on_this_machine(&found.cluster.target));
-    let unwanted = if is_here { resources_to_remove(&existing, options).await? } else { BTreeSet::new() };
+    let mut unwanted = BTreeSet::new();
+    if is_here {
+        let present = existing.engine.resources().await?;
+        if !options.removes_volumes {
+            note_returning_volumes(&existing, &services, &present);
+        }
+        unwanted = resources_to_remove(&existing, present, options).await?;
+    }
     if existing.known_containers.is_empty()
         && existing.status.is_none()
         && unwanted.is_empty()
@@ -193,14 +200,29 @@ fn defined(existing: &ExistingProject<'_>) -> OwnResources {
     }
 }
 
+/// Names the anonymous volumes that `mesita up` created and would mount again. With Docker Compose, a service starts with
+/// empty ones after `down`.
+fn note_returning_volumes(existing: &ExistingProject<'_>, services: &BTreeSet<String>, present: &Resources) {
+    let project = existing.project.title();
+    for ((kind, name), is_own) in present {
+        let is_of_service = |service: &String| is_anonymous_volume_name(name, &project, service);
+        if *kind == ResourceKind::Volume && *is_own && services.iter().any(is_of_service) {
+            existing.session.reporter.warning(&format!(
+                "the anonymous volume {name} is kept, and `mesita up` will mount it again; to start with an \
+                 empty one, use `mesita compose up`, or run `docker volume rm {name}`"
+            ));
+        }
+    }
+}
+
 /// The networks, volumes and images on this engine that the command removes.
 async fn resources_to_remove(
     existing: &ExistingProject<'_>,
+    mut present: Resources,
     options: &RemoveOptions,
 ) -> Result<BTreeSet<(ResourceKind, String)>> {
     let OwnResources { networks, volumes } = defined(existing);
     let has_files = existing.files.is_some();
-    let mut present = existing.engine.resources().await?;
     present.retain(|(kind, name), is_own| match kind {
         ResourceKind::Network => *is_own && (!has_files || networks.contains_key(name)),
         ResourceKind::Volume if has_files => options.removes_volumes && volumes.contains_key(name),
