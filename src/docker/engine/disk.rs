@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use http_body_util::{BodyExt as _, Limited};
 use mesita_base::host::min_free_bytes;
 use mesita_os::disk::{lacks_inodes, space};
 use mesita_os::host::linux_version;
@@ -36,9 +35,7 @@ impl EngineDisk {
             return Ok(Self::default());
         };
         // The client library rejects some values that Podman returns.
-        let mut connection = RawConnection::open().await?;
-        let body = Limited::new(connection.get("/info").await?.into_body(), MAX_INFO_BYTES).collect().await;
-        let body = body.map_err(|error| EngineError::Request(error.to_string()))?.to_bytes();
+        let body = RawConnection::read("/info", MAX_INFO_BYTES).await?;
         let info = serde_json::from_slice(&body).map_err(|error| EngineError::Request(error.to_string()))?;
         Ok(Self::of(&info, &kernel))
     }

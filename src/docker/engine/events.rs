@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Limited};
 use mesita_base::time::Timestamp;
 use serde_json::Value;
 
@@ -29,15 +28,8 @@ pub struct PastEvent {
 /// # Errors
 /// The engine does not answer, or refuses.
 pub async fn past_events(query: &str) -> Result<Vec<PastEvent>, EngineError> {
-    let reading = async {
-        let mut connection = RawConnection::open().await?;
-        let response = connection.get(&format!("/events?{query}")).await?;
-        if !response.status().is_success() {
-            return Err(EngineError::Request(format!("Docker responded with {}", response.status())));
-        }
-        let body = Limited::new(response.into_body(), MAX_EVENTS_BYTES).collect().await;
-        Ok(read(&body.map_err(|error| EngineError::Request(error.to_string()))?.to_bytes()))
-    };
+    let path = format!("/events?{query}");
+    let reading = async { Ok(read(&RawConnection::read(&path, MAX_EVENTS_BYTES).await?)) };
     let late = |_| {
         EngineError::Request(format!("Docker did not list its events within {} s", EVENTS_TIMEOUT.as_secs()))
     };

@@ -6,7 +6,6 @@
 use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, ContainerSummary, HealthConfig};
 use bollard::query_parameters::ListContainersOptions;
-use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -49,13 +48,8 @@ impl ReadContainers for bollard::Docker {
 pub(super) async fn podman_health_check(image_id: &str) -> Result<Option<HealthConfig>, EngineError> {
     let failed =
         |problem: String| EngineError::Request(format!("cannot inspect image {image_id}: {problem}"));
-    let mut connection = RawConnection::open().await?;
-    let response = connection.get(&format!("/libpod/images/{image_id}/json")).await?;
-    if !response.status().is_success() {
-        return Err(failed(format!("Podman responded with {}", response.status())));
-    }
-    let body = Limited::new(response.into_body(), MAX_IMAGE_BYTES).collect().await;
-    let body = body.map_err(|error| failed(error.to_string()))?.to_bytes();
+    let body = RawConnection::read(&format!("/libpod/images/{image_id}/json"), MAX_IMAGE_BYTES).await;
+    let body = body.map_err(|error| failed(error.to_string()))?;
     let mut image: Value = serde_json::from_slice(&body).map_err(|error| failed(error.to_string()))?;
     let check = image.get_mut("Healthcheck").map(Value::take).unwrap_or_default();
     serde_json::from_value(check).map_err(|error| failed(error.to_string()))

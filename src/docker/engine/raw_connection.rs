@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
-use http_body_util::{BodyExt as _, Full, StreamBody};
+use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::{Request, Response};
 use mesita_crypto::http_connection::Body;
@@ -43,6 +43,20 @@ impl RawConnection {
     pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>, EngineError> {
         let path = format!("{}{path}", self.prefix);
         self.transport.get(&mut self.http, &path).await.map_err(|error| silent(&error))
+    }
+
+    /// Reads the response to one GET request on a new connection.
+    ///
+    /// # Errors
+    /// The engine does not respond, reports an error, or sends more than `max_bytes`.
+    pub(super) async fn read(path: &str, max_bytes: usize) -> Result<Bytes, EngineError> {
+        let mut connection = Self::open().await?;
+        let response = connection.get(path).await?;
+        if !response.status().is_success() {
+            return Err(EngineError::Request(format!("Docker responded with {}", response.status())));
+        }
+        let body = Limited::new(response.into_body(), max_bytes).collect().await;
+        Ok(body.map_err(|error| EngineError::Request(error.to_string()))?.to_bytes())
     }
 
     /// Sends a POST request. `path` also has the parameters of the query.
