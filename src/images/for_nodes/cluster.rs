@@ -24,6 +24,23 @@ pub(super) struct ResolvedTags {
     pub(super) is_older_cluster: bool,
 }
 
+impl ResolvedTags {
+    /// The event for an image that the nodes are no longer pulling. The command may still find it elsewhere.
+    fn end_of_pull(&self, image: String, queries: &BTreeMap<String, ImageQuery>) -> ImageEvent {
+        let services = queries.iter().filter(|(_, query)| query.name == image);
+        let problem = services.filter_map(|(service, _)| self.services.get(service)).find_map(|answer| {
+            match &answer.resolution {
+                Resolution::Unresolved { failure: Some(failure), .. } => Some(failure.problem.clone()),
+                _ => None,
+            }
+        });
+        match problem {
+            Some(problem) => ImageEvent::TransferFailed { image, problem, is_tolerated: true },
+            None => ImageEvent::Pulled { image },
+        }
+    }
+}
+
 /// Repeats the request until no service is pending, or one has failed.
 pub(super) async fn resolve(
     choice: ImageChoice<'_>,
@@ -75,7 +92,7 @@ pub(super) async fn resolve(
             (choice.events)(ImageEvent::Pulling { image, progress: Default::default() });
         }
         for image in pulling.difference(&pending).cloned() {
-            (choice.events)(ImageEvent::Pulled { image });
+            (choice.events)(resolved.end_of_pull(image, queries));
         }
         pulling = pending;
     }
@@ -172,4 +189,28 @@ async fn describe(choice: ImageChoice<'_>, query: &ImageQuery) -> Result<Resolut
         None => ReleaseImage { id: described.id, ..image },
     };
     Ok(Resolution::Resolved { image: Box::new(image) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_pull_is_not_reported_as_pulled() {
+        let query = |name: &str| ImageQuery { name: name.to_owned(), ..ImageQuery::default() };
+        let queries =
+            BTreeMap::from([("web".to_owned(), query("shop")), ("db".to_owned(), query("postgres"))]);
+        let failure = Some(RegistryFailure { kind: FailureKind::Other, problem: "denied".to_owned() });
+        let image = Box::new(ReleaseImage::of_reports("postgres", None, &[]));
+        let answers = [
+            ("web", Resolution::Unresolved { failure, fallback: None }),
+            ("db", Resolution::Resolved { image }),
+        ];
+        let services = answers
+            .map(|(name, resolution)| (name.to_owned(), ServiceResolution { deployed: None, resolution }));
+        let resolved = ResolvedTags { services: services.into(), is_older_cluster: false };
+        let event = |image: &str| resolved.end_of_pull(image.to_owned(), &queries);
+        assert!(matches!(event("shop"), ImageEvent::TransferFailed { problem, .. } if problem == "denied"));
+        assert!(matches!(event("postgres"), ImageEvent::Pulled { .. }));
+    }
 }

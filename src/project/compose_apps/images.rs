@@ -86,6 +86,7 @@ impl<'a> ImageDisplay<'a> {
             ImageEvent::Built { services, .. } => lines.set(&services, "image built"),
             ImageEvent::Pulling { image, progress } => lines.set(&image, &pulled(&progress)),
             ImageEvent::Pulled { image } => lines.set(&image, "pulled"),
+            ImageEvent::TransferFailed { image, .. } => lines.set(&image, "not pulled"),
             _ => {}
         }
     }
