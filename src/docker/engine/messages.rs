@@ -167,6 +167,10 @@ mod tests {
             ("failed to set up container networking: network 1f not found", Refusal::NetworkChanged),
             ("network shop_default id 1f has active endpoints", Refusal::NetworkInUse),
             ("removal of container 1f is already in progress", Refusal::InProgress),
+            (
+                "container 1f has dependent containers which must be removed before it: 2e: container already exists",
+                Refusal::HasDependents,
+            ),
             ("network name shop already used: network already exists", Refusal::AlreadyExists),
         ] {
             assert_eq!(Refusal::of(message), Some(wanted), "{message}");
@@ -174,6 +178,13 @@ mod tests {
         for message in ["", "executable file not found", "bind: address already in use"] {
             assert_eq!(Refusal::of(message), None, "{message}");
         }
+    }
+
+    #[test]
+    fn a_log_error_is_recognized_with_and_without_a_stream_header() {
+        assert!(is_log_error(b"Error grabbing logs: invalid character"));
+        assert!(is_log_error(b"\x03\0\0\0\0\0\0\x26Error grabbing logs: invalid character"));
+        assert!(!is_log_error(b"2027-01-01T00:00:00Z Error grabbing logs"), "the container printed this");
     }
 
     #[test]
