@@ -69,7 +69,7 @@ impl Refusal {
             Some(Self::NetworkInUse)
         } else if says(&["in progress"]) {
             Some(Self::InProgress)
-        } else if says(&["overlaps"]) {
+        } else if says(&["overlaps", "is already used on the host"]) {
             Some(Self::SubnetOverlap)
         } else if says(&["address pool"]) {
             Some(Self::NoSubnetLeft)
@@ -171,6 +171,7 @@ mod tests {
                 "container 1f has dependent containers which must be removed before it: 2e: container already exists",
                 Refusal::HasDependents,
             ),
+            ("subnet 10.1.0.0/24 is already used on the host or by another config", Refusal::SubnetOverlap),
             ("network name shop already used: network already exists", Refusal::AlreadyExists),
         ] {
             assert_eq!(Refusal::of(message), Some(wanted), "{message}");
