@@ -43,20 +43,20 @@ pub(super) async fn check(
         Err(problem) => problem,
     };
     let networks = client.list_networks(None).await.map_err(EngineError::from)?;
-    let cause = match verdict(&name, &subnets, problem.refusal(), &networks) {
-        Verdict::Undecided => return Ok(()),
-        Verdict::NoSubnetLeft => CreationError::NoSubnetLeft,
-        Verdict::Overlap(names) => {
+    let cause = match diagnose(&name, &subnets, problem.refusal(), &networks) {
+        Diagnosis::Undecided => return Ok(()),
+        Diagnosis::NoSubnetLeft => CreationError::NoSubnetLeft,
+        Diagnosis::Overlap(names) => {
             CreationError::OverlapWithNetworks { subnet: settings.subnet.clone().unwrap_or_default(), names }
         }
-        Verdict::Refused => CreationError::Refused { problem: problem.into() },
+        Diagnosis::Refused => CreationError::Refused { problem: problem.into() },
     };
     Err(NetworkError::Creation { name, cause: Box::new(cause) })
 }
 
 /// What Docker's refusal of the temporary network means for the real one.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum Diagnosis {
     /// The obstacle may be gone when the real network is created.
     Undecided,
     NoSubnetLeft,
@@ -65,7 +65,7 @@ enum Verdict {
     Refused,
 }
 
-fn verdict(name: &str, subnets: &[IpNet], refusal: Option<Refusal>, networks: &[Network]) -> Verdict {
+fn diagnose(name: &str, subnets: &[IpNet], refusal: Option<Refusal>, networks: &[Network]) -> Diagnosis {
     let gives_way = |network: &&Network| {
         let defined_name = network.labels.as_ref().and_then(|labels| labels.get(labels::NETWORK));
         let is_probe = network.name.as_ref().is_some_and(|own| own.starts_with(PROBE_PREFIX));
@@ -76,11 +76,11 @@ fn verdict(name: &str, subnets: &[IpNet], refusal: Option<Refusal>, networks: &[
     let in_the_way =
         Vec::from_iter(staying.into_iter().filter(has_overlap).filter_map(|one| one.name.clone()));
     match refusal {
-        Some(Refusal::SubnetOverlap) if !in_the_way.is_empty() => Verdict::Overlap(in_the_way),
-        Some(Refusal::NoSubnetLeft) if leaving.is_empty() => Verdict::NoSubnetLeft,
-        Some(Refusal::NoSubnetLeft | Refusal::SubnetOverlap | Refusal::AlreadyExists) => Verdict::Undecided,
-        _ if leaving.iter().any(has_overlap) => Verdict::Undecided,
-        _ => Verdict::Refused,
+        Some(Refusal::SubnetOverlap) if !in_the_way.is_empty() => Diagnosis::Overlap(in_the_way),
+        Some(Refusal::NoSubnetLeft) if leaving.is_empty() => Diagnosis::NoSubnetLeft,
+        Some(Refusal::NoSubnetLeft | Refusal::SubnetOverlap | Refusal::AlreadyExists) => Diagnosis::Undecided,
+        _ if leaving.iter().any(has_overlap) => Diagnosis::Undecided,
+        _ => Diagnosis::Refused,
     }
 }
 
@@ -95,8 +95,8 @@ mod tests {
             .expect("a network")
     }
 
-    fn verdict_of(refusal: Option<Refusal>, networks: &[Network]) -> Verdict {
-        verdict("shop", &["10.1.0.0/16".parse().expect("a subnet")], refusal, networks)
+    fn diagnosis(refusal: Option<Refusal>, networks: &[Network]) -> Diagnosis {
+        diagnose("shop", &["10.1.0.0/16".parse().expect("a subnet")], refusal, networks)
     }
 
     #[test]
@@ -106,18 +106,18 @@ mod tests {
             network(&probe_name(), "10.1.1.0/24"),
             network("unrelated", "10.2.0.0/24"),
         ];
-        assert_eq!(verdict_of(Some(Refusal::SubnetOverlap), &networks), Verdict::Undecided);
-        assert_eq!(verdict_of(None, &networks), Verdict::Undecided, "engines word this error differently");
+        assert_eq!(diagnosis(Some(Refusal::SubnetOverlap), &networks), Diagnosis::Undecided);
+        assert_eq!(diagnosis(None, &networks), Diagnosis::Undecided, "engines word this error differently");
         networks.push(network("vpn", "10.1.2.0/24"));
-        let overlap = Verdict::Overlap(vec!["vpn".to_owned()]);
-        assert_eq!(verdict_of(Some(Refusal::SubnetOverlap), &networks), overlap);
+        let overlap = Diagnosis::Overlap(vec!["vpn".to_owned()]);
+        assert_eq!(diagnosis(Some(Refusal::SubnetOverlap), &networks), overlap);
     }
 
     #[test]
     fn a_replaced_network_frees_its_address_range_but_excuses_no_other_error() {
         let replaced = [network("shop", "10.9.0.0/24")];
-        assert_eq!(verdict_of(Some(Refusal::NoSubnetLeft), &[]), Verdict::NoSubnetLeft);
-        assert_eq!(verdict_of(Some(Refusal::NoSubnetLeft), &replaced), Verdict::Undecided);
-        assert_eq!(verdict_of(None, &replaced), Verdict::Refused);
+        assert_eq!(diagnosis(Some(Refusal::NoSubnetLeft), &[]), Diagnosis::NoSubnetLeft);
+        assert_eq!(diagnosis(Some(Refusal::NoSubnetLeft), &replaced), Diagnosis::Undecided);
+        assert_eq!(diagnosis(None, &replaced), Diagnosis::Refused);
     }
 }
