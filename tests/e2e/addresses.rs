@@ -98,8 +98,8 @@ fn a_fixed_address_and_a_subnet_survive_changes_of_their_service_and_their_netwo
 #[test]
 fn a_network_that_cannot_be_created_stops_no_service() {
     let Some(folder) = ComposeFolder::new() else { return };
-    // No route of the machine leads to this range for benchmarks (RFC 2544).
-    let taken = json!({ "ipam": { "config": [{ "subnet": format!("198.18.{}.0/24", 1 + std::process::id() % 255) }] } });
+    // No route of the machine leads to this range for benchmarks (RFC 2544). Nodes use its lower half.
+    let taken = json!({ "ipam": { "config": [{ "subnet": format!("198.18.{}.0/24", 128 + std::process::id() % 128) }] } });
     let save = |network: &Value| {
         let services = json!({
             "db": folder.service(SERVER, json!({ "volumes": ["data:/data"] })),
